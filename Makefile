@@ -19,8 +19,8 @@ QUICK_TESTS := $(CORE_TESTS) tests/proto \
 	tests/simulation/test_scenarios.py::test_10_of_100_crash_in_one_view_change \
 	tests/simulation/test_scenarios.py::test_a_quarter_of_the_members_crash \
 	tests/simulation/test_scenarios.py::test_half_of_20_members_crash_and_the_rest_say_so \
-	tests/test_architecture.py tests/test_counters.py tests/test_public_surface.py tests/views/test_hashing.py tests/views/test_status.py \
-	tests/test_values.py tests/views/test_view.py
+	tests/test_architecture.py tests/base/test_counters.py tests/test_public_surface.py tests/views/test_hashing.py tests/views/test_status.py \
+	tests/base/test_values.py tests/views/test_view.py
 # less these: they need networkx or the generator of protobuf's code, or take longest, with whole clusters in them
 QUICK_LEAVES := tests/overlay/test_cli.py tests/overlay/test_expander.py tests/proto/test_generated.py \
 	tests/consensus/test_exhaustive.py tests/consensus/test_reduction.py tests/detection/test_one_faulty_member.py \
@@ -44,7 +44,7 @@ CI_GROUPS := dev docs lint package
 HERE := $(dir $(lastword $(MAKEFILE_LIST)))
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
-UV := $(BIN)/python -m tests.compat.tool
+UV := $(BIN)/python -m scripts.uv
 LOCK := requirements.lock
 UV_INSTALL := $(UV) pip install --quiet --constraint $(LOCK) --build-constraint $(LOCK)
 IN_PARALLEL := -n $(WORKERS) --dist worksteal
@@ -88,7 +88,7 @@ types: $(VENV)/.installed-dev
 	$(BIN)/mypy
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
-	PATH="$(abspath $(BIN)):$$PATH" $(BIN)/python -m tests.public_types
+	PATH="$(abspath $(BIN)):$$PATH" $(BIN)/python -m scripts.public_types
 
 ## the manual as a site, in build/site
 docs: $(VENV)/.installed-docs
@@ -100,7 +100,7 @@ reference: $(VENV)/.installed-dev
 
 ## generate descriptor and types of the messages anew
 proto: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.proto.generate
+	$(BIN)/python -m scripts.proto
 
 ## 30 processes form a cluster, 5 are killed, the others agree
 demo: $(VENV)/.installed-cli
@@ -108,13 +108,13 @@ demo: $(VENV)/.installed-cli
 
 ## what all steps of .ci/run and .ci/nightly need, installed at once
 install: $(VENV)/.uv
-	@$(BIN)/python -m tests.release.lock --check
+	@$(BIN)/python -m scripts.release.lock --check
 	$(UV_INSTALL) --python $(BIN)/python --editable '.[all]' $(CI_GROUPS:%=--group %)
 	touch $(CI_GROUPS:%=$(VENV)/.installed-%) $(VENV)/.installed-bench $(VENV)/.installed-paper
 
 ## update requirements.lock after a change of pyproject.toml; OPTIONS=--upgrade takes the newest
 lock: $(VENV)/.uv
-	$(BIN)/python -m tests.release.lock $(OPTIONS)
+	$(BIN)/python -m scripts.release.lock $(OPTIONS)
 
 ## remove all that these have made
 clean:
@@ -123,9 +123,9 @@ clean:
 
 ## list the long checks, the benchmarks and the targets of a release
 help-rare:
-	@$(HELP) $(HERE)rare.mk
+	@$(HELP) $(HERE)scripts/rare.mk
 
-include $(HERE)rare.mk
+include $(HERE)scripts/rare.mk
 
 # What the targets install
 
@@ -155,6 +155,6 @@ $(VENV)/.uv: $(VENV)/.made
 # pip knows groups since 25.1. The installed package has the version of rapid/__init__.py.
 WANTED = --editable '.$(EXTRAS_$*)' $(if $(filter-out bench cli paper,$*),--group $*)
 $(VENV)/.installed-%: $(VENV)/.made pyproject.toml $(LOCK) rapid/__init__.py | $(VENV)/.uv
-	@$(BIN)/python -m tests.release.lock --check
+	@$(BIN)/python -m scripts.release.lock --check
 	$(UV_INSTALL) --python $(BIN)/python $(WANTED) || { $(PIP) install 'pip>=25.1' && $(PIP) install --constraint $(LOCK) $(WANTED); }
 	@touch $@

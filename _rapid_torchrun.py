@@ -7,6 +7,6 @@ def get_creator() -> object:
 
 
 def _create_handler(parameters: object) -> object:
-    from rapid.torchrun.handler import Handler
+    from rapid._features.torchrun.handler import Handler
 
     return Handler(parameters)

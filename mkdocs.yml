@@ -44,27 +44,27 @@ nav:
   - concepts.md
   - limits.md
   - Build:
-      - membership.md
-      - workers.md
-      - containers.md
-      - discovery.md
-      - leaders-and-shards.md
-      - run-once.md
-      - locks.md
-      - messages.md
-      - applications.md
-      - placement.md
-      - torchrun.md
-      - development.md
-      - testing.md
+      - guides/membership.md
+      - guides/workers.md
+      - operations/containers.md
+      - operations/discovery.md
+      - guides/leaders-and-shards.md
+      - guides/run-once.md
+      - guides/locks.md
+      - guides/messages.md
+      - guides/applications.md
+      - guides/placement.md
+      - guides/torchrun.md
+      - guides/development.md
+      - guides/testing.md
   - Run:
-      - operating.md
-      - timing.md
-      - busy.md
-      - status.md
-      - health.md
-      - tls.md
-      - agent.md
+      - operations/operating.md
+      - operations/timing.md
+      - operations/busy.md
+      - operations/status.md
+      - operations/health.md
+      - operations/tls.md
+      - operations/agent.md
       - upgrading.md
   - Reference:
       - glossary.md
@@ -90,12 +90,12 @@ nav:
       - Command line: reference/cli.md
       - Metrics and log events: reference/telemetry.md
   - How it works:
-      - design.md
-      - ownership.md
-      - lock-proof.md
-      - verification.md
-      - performance.md
-      - benchmarking.md
+      - internals/design.md
+      - internals/ownership.md
+      - internals/lock-proof.md
+      - internals/verification.md
+      - internals/performance.md
+      - internals/benchmarking.md
   - Project:
       - CONTRIBUTING.md
       - SECURITY.md

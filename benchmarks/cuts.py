@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING
 
 import rapid
 from benchmarks.output import Result, record
+from rapid._member.runtime.state_file import StateFile
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
@@ -36,7 +37,6 @@ from rapid.protocol import transitions
 from rapid.protocol.messages import Decided, GossipBatch, Message, Snapshot
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import Installed, Notify, Reply, Save, Send
-from rapid.runtime.state_file import StateFile
 from rapid.settings import Settings
 
 RELEASED_LAYOUT = find_spec("rapid.views") is None
@@ -45,8 +45,8 @@ if RELEASED_LAYOUT and not TYPE_CHECKING:
     from rapid.changes import ChangeTranslator
     from rapid.runtime.lifecycle import Lifecycle
 else:
+    from rapid._member.runtime.event_log import Lifecycle
     from rapid.protocol.options import NodeOptions
-    from rapid.runtime.event_log import Lifecycle
     from rapid.views.translator import ChangeTranslator
 
 SETTINGS = Settings()

@@ -82,7 +82,7 @@ async def measure(tree: Path, kind: str) -> tuple[float, float]:
 
 def main() -> None:
     from benchmarks.output import Result, record  # a worker sees only the library of its tree
-    from tests.compat.tool import unpack
+    from scripts.uv import unpack
 
     def compare() -> Iterator[Result]:
         for kind in ("lock", "singleton"):

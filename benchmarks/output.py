@@ -12,13 +12,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from rapid.bench import report
-from rapid.bench.meter import machine_busy
-from rapid.bench.origin import origin
-from rapid.bench.runs import load
-from rapid.bench.sections import sections
-from rapid.bench.store import FAILED, OK, Plan, Store
-from rapid.bench.tables import format_markdown
+from rapid._tools.bench import report
+from rapid._tools.bench.meter import machine_busy
+from rapid._tools.bench.origin import origin
+from rapid._tools.bench.runs import load
+from rapid._tools.bench.sections import sections
+from rapid._tools.bench.store import FAILED, OK, Plan, Store
+from rapid._tools.bench.tables import format_markdown
 
 DB = "RAPID_BENCH_DB"
 """The environment variable that names the results file. Without it, a script only prints its tables."""

@@ -1,4 +1,6 @@
-"""How late do the timers of idle members fire? The yardstick in tests/availability uses these quantiles."""
+"""How late do the timers of idle members fire? The yardstick in tests/virtual/availability uses these
+quantiles.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +10,7 @@ from itertools import chain, repeat
 from unittest.mock import patch
 
 import rapid
-from rapid.bench.addresses import free_addresses
+from rapid._tools.bench.addresses import free_addresses
 from rapid.detection.delays import Delays
 
 SIZE, SECONDS = 20, 60.0

@@ -1,4 +1,4 @@
-# The service of kubernetes/deployment-dns.yaml for Docker Compose (docs/containers.md). In the root of a checkout:
+# The service of kubernetes/deployment-dns.yaml for Docker Compose (docs/operations/containers.md). In the root of a checkout:
 #
 #   export RAPID_SECRET="$(openssl rand -hex 32)"
 #   docker compose -f deploy/compose.yaml up --build --scale shop=3

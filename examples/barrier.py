@@ -15,7 +15,7 @@ from contextlib import closing, suppress
 from typing import NamedTuple
 
 import rapid
-from rapid.runtime.services import services_of
+from rapid._member.runtime.services import services_of
 
 
 class Record(NamedTuple):

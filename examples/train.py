@@ -1,4 +1,4 @@
-"""Elastic training that resumes from its checkpoint; see docs/torchrun.md.
+"""Elastic training that resumes from its checkpoint; see docs/guides/torchrun.md.
 
 torchrun --nnodes 2:8 --max-restarts 10 --rdzv-backend rapid ... train.py CHECKPOINT [STEPS]
 """

@@ -3,7 +3,8 @@
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from rapid import deprecated
+from rapid import _deprecated as deprecated
+from rapid._member.preloading import preload
 from rapid.detection.failure_detector import (
     ConsecutiveDetector,
     FailureDetector,
@@ -37,7 +38,6 @@ from rapid.errors import (
 )
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.preloading import preload
 from rapid.settings import Settings
 from rapid.views.hashing import HashRing, moved_keys
 from rapid.views.ring_changes import RingChange
@@ -63,41 +63,43 @@ __version__ = "0.8.0.dev0"
 
 if TYPE_CHECKING:
     from rapid import blocking, discovery
+    from rapid._features.locking.block import locks
+    from rapid._features.locking.claims import HeldLock
+    from rapid._features.messaging.block import messages
+    from rapid._features.scheduling.block import schedule
+    from rapid._features.work.shards import shards
+    from rapid._features.work.singleton import singleton
+    from rapid._member.runtime.feed import Changes
+    from rapid._member.runtime.services.lease import Lease
+    from rapid._member.runtime.sickness import SelfCheck
+    from rapid._member.ticks.status import ScheduleStatus
+    from rapid._member.transport.tls import TLS
     from rapid.cluster import Cluster
-    from rapid.locking.block import locks
-    from rapid.locking.claims import HeldLock
-    from rapid.messaging.block import messages
-    from rapid.runtime.feed import Changes
-    from rapid.runtime.services.lease import Lease
-    from rapid.runtime.sickness import SelfCheck
-    from rapid.scheduling.block import schedule
-    from rapid.ticks.status import ScheduleStatus
-    from rapid.transport.tls import TLS
     from rapid.views.lock_status import LockStatus
-    from rapid.work.shards import shards
-    from rapid.work.singleton import singleton
 else:
     # Loaded at their first use, so that the core can be imported without asyncio. PyInstaller finds the
     # modules by the statements above.
     _LAZY = {
-        "Changes": "rapid.runtime.feed:Changes",
+        "Changes": "rapid._member.runtime.feed:Changes",
         "Cluster": "rapid.cluster:Cluster",
-        "HeldLock": "rapid.locking.claims:HeldLock",
-        "Lease": "rapid.runtime.services.lease:Lease",
+        "HeldLock": "rapid._features.locking.claims:HeldLock",
+        "Lease": "rapid._member.runtime.services.lease:Lease",
         "LockStatus": "rapid.views.lock_status:LockStatus",
-        "ScheduleStatus": "rapid.ticks.status:ScheduleStatus",
-        "SelfCheck": "rapid.runtime.sickness:SelfCheck",
-        "TLS": "rapid.transport.tls:TLS",
+        "ScheduleStatus": "rapid._member.ticks.status:ScheduleStatus",
+        "SelfCheck": "rapid._member.runtime.sickness:SelfCheck",
+        "TLS": "rapid._member.transport.tls:TLS",
         "blocking": "rapid.blocking",
         "discovery": "rapid.discovery",
-        "locks": "rapid.locking.block:locks",
-        "messages": "rapid.messaging.block:messages",
-        "schedule": "rapid.scheduling.block:schedule",
-        "shards": "rapid.work.shards:shards",
-        "singleton": "rapid.work.singleton:singleton",
+        "locks": "rapid._features.locking.block:locks",
+        "messages": "rapid._features.messaging.block:messages",
+        "schedule": "rapid._features.scheduling.block:schedule",
+        "shards": "rapid._features.work.shards:shards",
+        "singleton": "rapid._features.work.singleton:singleton",
     }
 
     def __getattr__(name: str) -> object:
+        if name in deprecated.moved.HOMES:
+            return import_module(f"{__name__}.{name}")
         if name not in _LAZY:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         path, _, attribute = _LAZY[name].partition(":")

@@ -10,26 +10,26 @@ from contextlib import suppress
 from weakref import WeakKeyDictionary
 
 from rapid import blocking
-from rapid.agent.address import ADMIN, admin_endpoint, is_loopback, is_token
-from rapid.agent.control import MemberControl
-from rapid.agent.recorder import Recorder
+from rapid._base.concurrency.futures import create_future
+from rapid._base.concurrency.threads import Thread, run_loop, start_thread
+from rapid._member.parsing import trim
+from rapid._member.runtime.feed import Feed
+from rapid._member.runtime.seeds import is_wildcard
+from rapid._tools.agent.address import ADMIN, admin_endpoint, is_loopback, is_token
+from rapid._tools.agent.control import MemberControl
+from rapid._tools.agent.recorder import Recorder
 from rapid.cluster import Cluster
-from rapid.concurrency.futures import create_future
-from rapid.concurrency.threads import Thread, run_loop, start_thread
 from rapid.errors import MissingExtraError, SettingsError, StateError
 from rapid.overlay.member import Endpoint
-from rapid.parsing import trim
-from rapid.runtime.feed import Feed
-from rapid.runtime.seeds import is_wildcard
 from rapid.views.status import MemberState
 
 try:
     from starlette.responses import JSONResponse
     from starlette.types import ASGIApp, Receive, Scope, Send
 
-    from rapid.agent import admin as routes
-    from rapid.agent.admin_access import AdminAccess
-    from rapid.agent.metrics import exposition_of
+    from rapid._tools.agent import admin as routes
+    from rapid._tools.agent.admin_access import AdminAccess
+    from rapid._tools.agent.metrics import exposition_of
 except ModuleNotFoundError as missing:
     raise MissingExtraError(__name__, "agent", missing.name) from missing
 
@@ -127,7 +127,7 @@ class AdminServer:
 
     def __enter__(self) -> str:
         try:
-            from rapid.agent.server import bound
+            from rapid._tools.agent.server import bound
         except ModuleNotFoundError as missing:
             raise MissingExtraError("Admin.serve", "agent", missing.name) from missing
         if self._thread is not None:
@@ -158,7 +158,7 @@ class AdminServer:
         await asyncio.to_thread(self.__exit__)
 
     async def _serve(self, listening: socket.socket) -> None:
-        from rapid.agent.server import serving
+        from rapid._tools.agent.server import serving
 
         counts: Counter[str] = Counter()
         admin = _Routes(self._cluster, self._access, counts)

@@ -8,9 +8,18 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from os import PathLike
 from typing import TYPE_CHECKING
 
-from rapid import __version__, deprecated
-from rapid.arguments import require_bool, require_whole
-from rapid.callables import as_async, checked_plain, require_function
+from rapid import __version__
+from rapid import _deprecated as deprecated
+from rapid._base.arguments import require_bool, require_whole
+from rapid._base.callables import as_async, checked_plain, require_function
+from rapid._member.runtime.advertise import as_advertised
+from rapid._member.runtime.feed import Changes, Views
+from rapid._member.runtime.lifetime import Lifetime
+from rapid._member.runtime.options import AnyFailureDetector, Options, detector_factory
+from rapid._member.runtime.seeds import as_seeds, is_wildcard, static
+from rapid._member.runtime.services.lease import Lease, find_lease
+from rapid._member.runtime.sickness import CheckFunction, SelfCheck
+from rapid._member.runtime.subscription import Callback, ListCalls, Subscription, WatchCalls
 from rapid.durations import Duration, require_seconds, to_seconds
 from rapid.errors import (
     EndpointError,
@@ -26,14 +35,6 @@ from rapid.overlay.member import (
     as_endpoint,
     checked_metadata,
 )
-from rapid.runtime.advertise import as_advertised
-from rapid.runtime.feed import Changes, Views
-from rapid.runtime.lifetime import Lifetime
-from rapid.runtime.options import AnyFailureDetector, Options, detector_factory
-from rapid.runtime.seeds import as_seeds, is_wildcard, static
-from rapid.runtime.services.lease import Lease, find_lease
-from rapid.runtime.sickness import CheckFunction, SelfCheck
-from rapid.runtime.subscription import Callback, ListCalls, Subscription, WatchCalls
 from rapid.settings import Settings
 from rapid.views.differences import Differences
 from rapid.views.hashing import Key, Where
@@ -42,11 +43,11 @@ from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import QuorumLost, View, ViewChange
 
 if TYPE_CHECKING:
-    from rapid.runtime.health_checks import HealthCheck
-    from rapid.runtime.seeds import SeedProvider
-    from rapid.runtime.services.lease_client import LeaseClient
-    from rapid.ticks.status import ScheduleStatus
-    from rapid.transport.tls import TLS
+    from rapid._member.runtime.health_checks import HealthCheck
+    from rapid._member.runtime.seeds import SeedProvider
+    from rapid._member.runtime.services.lease_client import LeaseClient
+    from rapid._member.ticks.status import ScheduleStatus
+    from rapid._member.transport.tls import TLS
     from rapid.views.lock_status import LockStatus
     from rapid.views.work_status import WorkStatus
 
@@ -695,7 +696,7 @@ class Cluster(Lifetime):
         run = self._services.require_run()
         if not (members := self.view.offers):
             return {}
-        from rapid.runtime.services.survey import survey
+        from rapid._member.runtime.services.survey import survey
 
         return await survey(run.calls, members, timeout)
 
@@ -704,7 +705,7 @@ class Cluster(Lifetime):
         timeout: Duration = 2.0,  # noqa: ASYNC109 - as above
     ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
         """Ask each member in :class:`rapid.locks` what it holds and awaits; as :meth:`survey_work`."""
-        from rapid.runtime.services.survey import survey_locks
+        from rapid._member.runtime.services.survey import survey_locks
 
         run = self._services.require_run()
         return await survey_locks(run.calls, run.count, self.view, require_seconds("timeout", timeout))
@@ -718,7 +719,7 @@ class Cluster(Lifetime):
         Raises:
             StateError: :meth:`start` has not returned.
         """
-        from rapid.ticks.admin import list_schedules
+        from rapid._member.ticks.admin import list_schedules
 
         return await list_schedules(self._services, to_seconds("timeout", timeout))
 
@@ -731,7 +732,7 @@ class Cluster(Lifetime):
             SettingsError: The cluster has no schedule of this name.
             StateError: The member is closed, or :meth:`start` has not returned.
         """
-        from rapid.ticks.admin import reset_schedule
+        from rapid._member.ticks.admin import reset_schedule
 
         await reset_schedule(self._services, name)
 
@@ -742,7 +743,7 @@ class Cluster(Lifetime):
             SettingsError: The cluster has no schedule of this name.
             StateError: As :meth:`reset_schedule`, or the cluster has a member of 0.2.0.
         """
-        from rapid.ticks.admin import delete_schedule
+        from rapid._member.ticks.admin import delete_schedule
 
         await delete_schedule(self._services, name)
 

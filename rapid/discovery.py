@@ -22,13 +22,10 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from rapid.arguments import require_bool, require_whole
-from rapid.callables import as_async, require_function
-from rapid.durations import Duration, to_seconds
-from rapid.errors import EndpointError, SettingsError
-from rapid.overlay.member import Endpoint
-from rapid.parsing import decode, parse_address_lines
-from rapid.runtime.seeds import (
+from rapid._base.arguments import require_bool, require_whole
+from rapid._base.callables import as_async, require_function
+from rapid._member.parsing import decode, parse_address_lines
+from rapid._member.runtime.seeds import (
     CurrentProvider,
     Directory,
     ResolvingProvider,
@@ -37,8 +34,11 @@ from rapid.runtime.seeds import (
     as_seeds,
     static,
 )
-from rapid.runtime.witness import Witnessing
-from rapid.transport.daemon_thread import on_daemon_thread
+from rapid._member.runtime.witness import Witnessing
+from rapid._member.transport.daemon_thread import on_daemon_thread
+from rapid.durations import Duration, to_seconds
+from rapid.errors import EndpointError, SettingsError
+from rapid.overlay.member import Endpoint
 
 if TYPE_CHECKING:
     from dns.asyncresolver import Resolver
@@ -85,7 +85,7 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
         from dns.exception import DNSException
         from dns.name import from_text
 
-        from rapid.runtime.srv_records import SrvRecords
+        from rapid._member.runtime.srv_records import SrvRecords
     except ImportError as error:
         raise SettingsError(
             "seeds", "SRV records need dnspython: pip install 'rapid-membership[dns]'"
@@ -141,7 +141,7 @@ def kubernetes(
         SettingsError: lightkube is not installed, or an argument is not valid.
     """
     try:
-        from rapid.runtime.kubernetes.api import PodLister
+        from rapid._member.runtime.kubernetes.api import PodLister
     except ImportError as error:
         raise SettingsError(
             "seeds", f"Kubernetes needs lightkube ({error}): pip install 'rapid-membership[kubernetes]'"
@@ -184,7 +184,7 @@ def command(
     Raises:
         SettingsError: An argument is not valid.
     """
-    from rapid.runtime.seed_command import run_command
+    from rapid._member.runtime.seed_command import run_command
 
     is_list = isinstance(arguments, Sequence) and not isinstance(arguments, str)
     if not (
@@ -230,7 +230,7 @@ def directory(path: str | os.PathLike[str]) -> SeedProvider:
     # a folder named like the home of an unknown user has only one meaning
     expanded = Path(os.path.expanduser(written)) if os.path.isdir(written) else _expand_home(path)
     if expanded != written and expanded.is_absolute():
-        from rapid.runtime.home_directory import HomeDirectory
+        from rapid._member.runtime.home_directory import HomeDirectory
 
         with suppress(FileNotFoundError):  # the working directory was deleted
             return HomeDirectory(expanded, other=written.absolute())

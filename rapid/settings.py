@@ -8,10 +8,10 @@ from functools import cache
 from math import inf
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
-from rapid.arguments import require_number
+from rapid._base.arguments import require_number
+from rapid._base.values import public_value, set_state
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError
-from rapid.values import public_value, set_state
 
 
 class _Arguments(TypedDict, total=False):

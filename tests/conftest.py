@@ -12,15 +12,15 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
-from rapid.log import LOGGER, log
+from rapid._base.log import LOGGER, log
+from tests.member.transport.names import Names
 from tests.support.waiting import wait_until
-from tests.transport.names import Names
 
 pytest_plugins = [
     "rapid.testing.fixtures",
     "tests.support.parts",
     "tests.support.requirements",
-    "tests.platforms.selection",
+    "tests.real.platforms.selection",
 ]
 
 # with Python's default, garbage collection takes a quarter of the time that pytest needs to find the tests
@@ -102,5 +102,5 @@ if hasattr(signal, "SIGHUP"):
 def names(monkeypatch: pytest.MonkeyPatch) -> Names:
     """Replace the resolver of host names."""
     names = Names()
-    monkeypatch.setattr("rapid.transport.resolver.getaddrinfo", names.getaddrinfo)
+    monkeypatch.setattr("rapid._member.transport.resolver.getaddrinfo", names.getaddrinfo)
     return names

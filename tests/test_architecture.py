@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from functools import cached_property
 from graphlib import CycleError, TopologicalSorter
@@ -13,6 +14,9 @@ import pytest
 from tests.support.processes import run_python
 
 PACKAGE = Path(__file__).parent.parent / "rapid"
+
+GROUP = re.compile(r"^rapid\.(?:_(?:base|member|features|tools)\.|_(?=deprecated))")
+"""The checks name a module without its group: ``rapid._member.runtime`` is ``rapid.runtime``."""
 
 BELOW = {"overlay", "detection", "consensus", "protocol"}
 """The packages below the line: sans-IO."""
@@ -135,7 +139,7 @@ class Sources:
     @staticmethod
     def _name(package: Path, file: Path) -> str:
         parts = (package.name, *file.relative_to(package).with_suffix("").parts)
-        return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
+        return GROUP.sub("rapid.", ".".join(parts[:-1] if parts[-1] == "__init__" else parts))
 
     def layer(self, module: str) -> str:
         """The part of a module's name after the root's; the root itself for the root."""
@@ -151,10 +155,11 @@ class Sources:
         """
         for node in ast.walk(self.trees[module]):
             if isinstance(node, ast.Import):
-                yield from ((name.name, node.lineno) for name in node.names)
+                yield from ((GROUP.sub("rapid.", name.name), node.lineno) for name in node.names)
             elif isinstance(node, ast.ImportFrom):
                 source = self._absolute(module, node)
-                inner = [f"{source}.{name.name}" for name in node.names]
+                inner = [GROUP.sub("rapid.", f"{source}.{name.name}") for name in node.names]
+                source = GROUP.sub("rapid.", source)
                 if not all(name in self.trees for name in inner):
                     yield source, node.lineno
                 yield from ((name, node.lineno) for name in inner)
@@ -169,7 +174,7 @@ class Sources:
             while isinstance(first, ast.Attribute):
                 first = first.value
             if node not in inner and isinstance(first, ast.Name) and first.id == "rapid":
-                yield ast.unparse(node), node.lineno
+                yield GROUP.sub("rapid.", ast.unparse(node)), node.lineno
 
     def needs(self, module: str) -> Iterator[tuple[str, int]]:
         """Each module of ours that a module uses. A name of the root stands for its defining module."""
@@ -575,7 +580,7 @@ def test_the_package_imports_nothing_that_only_a_checkout_has(sources: Sources) 
         f"{module}:{line} imports {name}"
         for module in sources.trees
         for name, line in sources.imports(module)
-        if is_any_of(name, ("benchmarks", "examples", "tests"))
+        if is_any_of(name, ("benchmarks", "examples", "scripts", "tests"))
     ]
     assert found == []
 

@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-      - run: python3 -m tests.release.tag "$GITHUB_REF_NAME"
+      - run: python3 -m scripts.release.tag "$GITHUB_REF_NAME"
 
   checks:
     needs: version

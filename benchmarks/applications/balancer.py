@@ -20,8 +20,8 @@ import rapid
 from benchmarks.peers.contract import exit_with_stdin, report
 from examples.service_discovery.balancer import Balancer, follow
 from examples.service_discovery.nginx import Nginx, NoNginx
-from rapid.bench.peers import named
-from rapid.system.unix import os, signal
+from rapid._base.system.unix import os, signal
+from rapid._tools.bench.peers import named
 
 HTTP = "127.0.0.2"
 """Backends serve at this address of the machine, each at its member's port."""

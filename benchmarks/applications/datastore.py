@@ -20,10 +20,10 @@ from benchmarks.applications.figures import Trace, plot_datastore, summarize_dat
 from benchmarks.applications.store import data_address
 from benchmarks.output import Result, record
 from rapid import Settings
-from rapid.agent.fleet import AgentProcess, Fleet
-from rapid.bench.network import Network, between, obstacle
-from rapid.bench.rings import rings
-from rapid.parsing import duration
+from rapid._member.parsing import duration
+from rapid._tools.agent.fleet import AgentProcess, Fleet
+from rapid._tools.bench.network import Network, between, obstacle
+from rapid._tools.bench.rings import rings
 
 PORT = 7400
 LIMIT = 60.0
@@ -34,8 +34,8 @@ SYSTEMS = ("rapid", "heartbeats")
 def partner(leader: str, everyone: Sequence[str], seed: int) -> str:
     """A server whose reports alone, about the leader or from it, stay below Rapid's low watermark.
 
-    In a small cluster one observer may hold as many rings as the watermark asks for; docs/design.md,
-    Limits, says so, and such a pair would be a test of that.
+    In a small cluster one observer may hold as many rings as the watermark asks for;
+    docs/internals/design.md, Limits, says so, and such a pair would be a test of that.
     """
     fit = [
         other

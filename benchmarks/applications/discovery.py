@@ -20,13 +20,13 @@ from benchmarks.applications.figures import Trace, plot_discovery, summarize_dis
 from benchmarks.output import Result, record
 from examples.service_discovery.nginx import NoNginx
 from examples.service_discovery.nginx import command as nginx_command
-from rapid.agent.fleet import AgentProcess, Fleet
-from rapid.bench.addresses import free_addresses
-from rapid.bench.deployment import AT_ONCE
-from rapid.bench.peers import Peer, build, named
-from rapid.bench.progress import Progress
-from rapid.parsing import duration
-from rapid.system.unix import signal
+from rapid._base.system.unix import signal
+from rapid._member.parsing import duration
+from rapid._tools.agent.fleet import AgentProcess, Fleet
+from rapid._tools.bench.addresses import free_addresses
+from rapid._tools.bench.deployment import AT_ONCE
+from rapid._tools.bench.peers import Peer, build, named
+from rapid._tools.bench.progress import Progress
 
 LIMIT = 120.0
 """The timeout of each step, in seconds."""

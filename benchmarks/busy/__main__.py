@@ -26,7 +26,7 @@ from statistics import fmean
 from benchmarks.busy.loads import LONG_CALL, LONG_PAUSE
 from benchmarks.busy.member import SIZE
 from benchmarks.output import Result, record
-from rapid.bench.addresses import free_addresses
+from rapid._tools.bench.addresses import free_addresses
 
 ROOT = Path(__file__).parents[2]
 LOADS = ("loop", "uvloop", "threads", "blocking", "json", "fastapi", "long", "frozen", "idle")

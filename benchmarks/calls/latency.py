@@ -12,8 +12,8 @@ import sys
 from importlib.util import find_spec
 
 from benchmarks.output import Result, record
-from rapid.agent.fleet import Fleet
-from rapid.parsing import duration
+from rapid._member.parsing import duration
+from rapid._tools.agent.fleet import Fleet
 
 
 async def measure(system: str, size: int, seconds: float) -> Result:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from rapid.agent.fleet import AgentProcess, Fleet
+from rapid._tools.agent.fleet import AgentProcess, Fleet
 
 
 async def launch(fleet: Fleet, count: int, *options: str) -> list[AgentProcess]:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 
 import rapid
 from benchmarks.peers.contract import exit_with_stdin, report
-from rapid.system.unix import signal
+from rapid._base.system.unix import signal
 
 DRAINING = {"weight": "0"}
 

@@ -13,9 +13,9 @@ from collections.abc import Awaitable, Callable, Iterator
 import rapid
 from benchmarks.calls.launch import launch
 from benchmarks.output import Result, record, summarize_times
-from rapid.agent.fleet import Fleet
-from rapid.parsing import duration
-from rapid.system.unix import signal
+from rapid._base.system.unix import signal
+from rapid._member.parsing import duration
+from rapid._tools.agent.fleet import Fleet
 
 BATCH = 8
 """Members that start at once."""

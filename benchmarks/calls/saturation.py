@@ -11,8 +11,8 @@ from pathlib import Path
 
 from benchmarks.calls.launch import launch
 from benchmarks.output import Result, record
-from rapid.agent.fleet import AgentProcess, Fleet
-from rapid.parsing import duration
+from rapid._member.parsing import duration
+from rapid._tools.agent.fleet import AgentProcess, Fleet
 
 SAMPLES = 10
 

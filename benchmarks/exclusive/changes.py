@@ -19,10 +19,10 @@ from benchmarks.exclusive.intervals import handovers, overlaps
 from benchmarks.exclusive.record import JOB
 from benchmarks.exclusive.workers import MEMBER, Workers
 from benchmarks.output import Result, record, summarize_times
-from rapid.bench.addresses import free_addresses
-from rapid.parsing import duration
-from rapid.runtime.services.clock import clock
-from rapid.system.unix import signal
+from rapid._base.system.unix import signal
+from rapid._member.parsing import duration
+from rapid._member.runtime.services.clock import clock
+from rapid._tools.bench.addresses import free_addresses
 
 WITHIN = 60.0
 STEP = 0.1

@@ -21,13 +21,13 @@ from benchmarks.exclusive.intervals import intervals
 from benchmarks.exclusive.record import JOB
 from benchmarks.exclusive.workers import MEMBER, Workers
 from benchmarks.output import Result, record
-from rapid.agent.fleet import Fleet
-from rapid.bench.network import NamespaceHost, Network, inbound, obstacle, outbound
-from rapid.bench.peers import BUILT, build, named
-from rapid.bench.progress import Progress
-from rapid.parsing import duration
-from rapid.runtime.services.clock import clock
-from rapid.system.unix import signal
+from rapid._base.system.unix import signal
+from rapid._member.parsing import duration
+from rapid._member.runtime.services.clock import clock
+from rapid._tools.agent.fleet import Fleet
+from rapid._tools.bench.network import NamespaceHost, Network, inbound, obstacle, outbound
+from rapid._tools.bench.peers import BUILT, build, named
+from rapid._tools.bench.progress import Progress
 
 PORT = 7400
 WITHIN = 60.0

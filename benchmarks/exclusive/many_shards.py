@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 
 import rapid
 from benchmarks.output import Result, record
-from rapid.parsing import duration
+from rapid._member.parsing import duration
 
 
 async def measure(count: int, lease: float, *, state: bool) -> tuple[float, float, int]:

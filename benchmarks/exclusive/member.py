@@ -17,9 +17,9 @@ import structlog
 import rapid
 from benchmarks.exclusive.record import JOB, STEP, Writer
 from benchmarks.peers.contract import exit_with_stdin, report
-from rapid.agent.values import BASES
-from rapid.runtime.services.clock import clock
-from rapid.system.unix import signal
+from rapid._base.system.unix import signal
+from rapid._member.runtime.services.clock import clock
+from rapid._tools.agent.values import BASES
 from rapid.views.hashing import RingKey
 
 DRAINING = {"weight": "0"}

@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import Self
 
 from benchmarks.exclusive.record import Reader
-from rapid.agent.fleet import AgentProcess, Fleet
+from rapid._tools.agent.fleet import AgentProcess, Fleet
 
 AT_ONCE = 8
 """The number of processes that start concurrently. More would only queue for the processors."""

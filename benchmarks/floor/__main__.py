@@ -15,8 +15,8 @@ from pathlib import Path
 from statistics import median
 
 from benchmarks.output import Result, record
-from rapid.bench.meter import Moment, measure
-from rapid.parsing import duration
+from rapid._member.parsing import duration
+from rapid._tools.bench.meter import Moment, measure
 
 PROCESS = Path(__file__).with_name("process.py")
 SUBJECTS = 10

@@ -19,15 +19,15 @@ from benchmarks.paper.execute import run_batch
 from benchmarks.paper.install import install
 from benchmarks.paper.plan import OURS, PARTS, PEERS, SMALL, Batch, Scale, Setup, plan_batches
 from benchmarks.paper.results import STEP, Results, is_done, read_runs
-from rapid.bench.checkout import ROOT
-from rapid.bench.hosts.testbed import measure_capacity
-from rapid.bench.origin import Origin, origin
-from rapid.bench.peers import named
-from rapid.bench.progress import Progress
+from rapid._base.system.unix import signal
+from rapid._tools.bench.checkout import ROOT
+from rapid._tools.bench.hosts.testbed import measure_capacity
+from rapid._tools.bench.origin import Origin, origin
+from rapid._tools.bench.peers import named
+from rapid._tools.bench.progress import Progress
 from rapid.errors import RapidError
-from rapid.system.unix import signal
 
-PAGES = (ROOT / "docs" / "performance.md", ROOT / "README.md")
+PAGES = (ROOT / "docs/internals/performance.md", ROOT / "README.md")
 _CONDITIONS = ("code", "machine", "python")
 
 

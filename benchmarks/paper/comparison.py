@@ -12,8 +12,8 @@ from benchmarks.paper.page import datastore, discovery
 from benchmarks.paper.plan import OURS
 from benchmarks.paper.results import Results, label
 from benchmarks.paper.tables import Figure, Table
-from rapid.bench.published import BOOTSTRAP, CRASH, SIZES, VIEWS, Published
-from rapid.bench.tables import NOTHING
+from rapid._tools.bench.published import BOOTSTRAP, CRASH, SIZES, VIEWS, Published
+from rapid._tools.bench.tables import NOTHING
 from rapid.simulation.studies.spectrum import PAPER_BOUND
 
 _SYSTEMS = (*OURS, "memberlist", "zookeeper")

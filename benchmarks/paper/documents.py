@@ -10,10 +10,10 @@ from pathlib import Path
 from benchmarks.paper import comparison, page
 from benchmarks.paper.results import STEP, Results
 from benchmarks.paper.tables import MixedOrigins, Table
-from rapid.bench import report
-from rapid.bench.sections import sections
-from rapid.bench.store import OK
-from rapid.bench.tables import format_markdown
+from rapid._tools.bench import report
+from rapid._tools.bench.sections import sections
+from rapid._tools.bench.store import OK
+from rapid._tools.bench.tables import format_markdown
 
 MARKED = re.compile(r"(?ms)^<!-- figures: (?P<name>\S+) -->\n(?P<content>.*?)^<!-- end -->$")
 """A table of a page that ``--write-docs`` replaces. The name ``machine`` marks the origin of all tables."""

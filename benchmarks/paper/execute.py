@@ -14,10 +14,10 @@ from pathlib import Path
 from benchmarks.output import DB
 from benchmarks.paper.plan import RESULTS, Batch, Setup, Step
 from benchmarks.paper.results import STEP, has_outcomes, read_runs
-from rapid.bench.checkout import ROOT
-from rapid.bench.origin import Origin
-from rapid.bench.progress import Progress
-from rapid.bench.store import FAILED, MISSING, OK, Plan, Store
+from rapid._tools.bench.checkout import ROOT
+from rapid._tools.bench.origin import Origin
+from rapid._tools.bench.progress import Progress
+from rapid._tools.bench.store import FAILED, MISSING, OK, Plan, Store
 
 _TIMEOUT_FACTOR = 10
 """A step is ended after this many times its estimate, plus ``_SETUP`` seconds."""

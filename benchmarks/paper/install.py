@@ -10,10 +10,10 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from benchmarks.paper.plan import CALLS_PYTHON, OURS
-from rapid.bench.checkout import PEER_SOURCES, ROOT
-from rapid.bench.peers import BUILT, build, named
-from rapid.bench.progress import Progress
-from rapid.system.unix import os
+from rapid._base.system.unix import os
+from rapid._tools.bench.checkout import PEER_SOURCES, ROOT
+from rapid._tools.bench.peers import BUILT, build, named
+from rapid._tools.bench.progress import Progress
 
 _NETWORKS = {"ip": "iproute2", "nft": "nftables"}
 _PROGRAMS = {

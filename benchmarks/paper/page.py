@@ -1,4 +1,4 @@
-"""The tables of the report, by the names that mark them in docs/performance.md and the README."""
+"""The tables of the report, by the names that mark them in docs/internals/performance.md and the README."""
 
 from __future__ import annotations
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from benchmarks.locks import JAR
 from benchmarks.paper.simulations import FAULTS as SIMULATED_FAULTS
-from rapid.bench.experiments import NOISE
-from rapid.bench.peers import BUILT, named
-from rapid.bench.results import FAULTS
+from rapid._tools.bench.experiments import NOISE
+from rapid._tools.bench.peers import BUILT, named
+from rapid._tools.bench.results import FAULTS
 
 OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")

@@ -10,11 +10,11 @@ from typing import Any
 
 from benchmarks.paper.plan import OURS, PARTS, RESULTS, Step
 from benchmarks.paper.tables import Entry, Figure
-from rapid.bench.phases import NOT_REACHED, split_sequences
-from rapid.bench.results import compute_values
-from rapid.bench.runs import Run, load
-from rapid.bench.store import FAILED, MISSING, OK, Store
-from rapid.bench.tables import NOTHING
+from rapid._tools.bench.phases import NOT_REACHED, split_sequences
+from rapid._tools.bench.results import compute_values
+from rapid._tools.bench.runs import Run, load
+from rapid._tools.bench.store import FAILED, MISSING, OK, Store
+from rapid._tools.bench.tables import NOTHING
 
 STEP = "step"
 """The experiment of the run that records a whole command. Its system is the step's name."""

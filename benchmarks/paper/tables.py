@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from statistics import median
 from typing import NamedTuple
 
-from rapid.bench.runs import Run
-from rapid.bench.tables import NOTHING, format_markdown, format_number
+from rapid._tools.bench.runs import Run
+from rapid._tools.bench.tables import NOTHING, format_markdown, format_number
 from rapid.errors import RapidError
 
 

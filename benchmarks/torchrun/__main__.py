@@ -19,8 +19,8 @@ from pathlib import Path
 from benchmarks.output import Result, record
 from benchmarks.torchrun.job import Job, JobError
 from benchmarks.torchrun.scenarios import SCENARIOS
-from rapid.bench.network import Network, obstacle
-from rapid.parsing import duration
+from rapid._member.parsing import duration
+from rapid._tools.bench.network import Network, obstacle
 
 
 def measure(backend: str, name: str, options: argparse.Namespace) -> Result:

@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from rapid.bench.network import Network
-from rapid.system.unix import signal
+from rapid._base.system.unix import signal
+from rapid._tools.bench.network import Network
 
 SCRIPT = Path(__file__).parents[2] / "examples" / "train.py"
 ENVIRONMENT = {

@@ -7,8 +7,8 @@ from math import inf
 from typing import NamedTuple
 
 from benchmarks.torchrun.job import Job
-from rapid.bench.network import between
-from rapid.system.unix import signal
+from rapid._base.system.unix import signal
+from rapid._tools.bench.network import between
 
 
 class Scenario(NamedTuple):

@@ -1,4 +1,4 @@
-# A web service that heals itself: a plain Deployment, with the API as witness (docs/containers.md).
+# A web service that heals itself: a plain Deployment, with the API as witness (docs/operations/containers.md).
 # The container runs web.py, which lies beside this file. Replace the image and the command, and create the secret:
 #
 #   openssl rand -hex 32 | kubectl create secret generic rapid-secret --from-file=secret=/dev/stdin

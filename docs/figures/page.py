@@ -18,15 +18,15 @@ from unittest.mock import patch
 from PIL import Image
 from playwright.async_api import async_playwright
 
+from rapid._base.system.unix import os
 from rapid.detection.alert import AlertReason
 from rapid.overlay.member import Member
-from rapid.system.unix import os
-from tests.agent.stub import CLUSTER, Stub, at, member
+from tests.tools.agent.stub import CLUSTER, Stub, at, member
 
 if TYPE_CHECKING:
     from playwright.async_api import Browser
 
-    from rapid.agent.admin import ReadPlacement
+    from rapid._tools.agent.admin import ReadPlacement
 
 HERE = Path(__file__).parent
 NOW = datetime(2026, 3, 2, 14, 12, 30, tzinfo=UTC).timestamp()

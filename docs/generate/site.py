@@ -21,4 +21,6 @@ def on_files(files: Any, config: Any) -> Any:
 
 def on_page_markdown(markdown: str, **_: Any) -> str:
     """Redirect links to the top-level pages."""
-    return re.sub(r"\]\(\.\./([A-Z]+\.md)", r"](\1", markdown).replace("](README.md", "](index.md")
+    return re.sub(r"\]\(((?:\.\./)*)\.\./([A-Z]+\.md)", r"](\1\2", markdown).replace(
+        "](README.md", "](index.md"
+    )

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from docs.generate.log_events import FIELDS, LEVELS, MEANINGS, logged_by
 from docs.generate.markdown import table
 from docs.generate.source import ROOT
-from rapid.counters import COUNTERS
+from rapid._base.counters import COUNTERS
 from rapid.integrations.metrics import ALERTED, METRICS, label_of
 
 
 def sections() -> Iterator[str]:
     """Yield the paragraphs of the page."""
     yield "# Metrics, counters and log events"
-    yield "[Operating](../operating.md#monitoring) shows how to export them and what to alert on."
+    yield "[Operating](../operations/operating.md#monitoring) shows how to export them and what to alert on."
     yield "## Metrics"
     attributes = dict.fromkeys(f"`{name}`" for metric in METRICS for name in metric.attributes)
     yield f"In OpenTelemetry, the labels are the attributes {', '.join(attributes)}."

@@ -1,6 +1,6 @@
 """The blocking API: the features of :mod:`rapid` for programs that use threads instead of an event loop."""
 
-from rapid import deprecated
+from rapid import _deprecated as deprecated
 from rapid.blocking.locking import locks
 from rapid.blocking.member import Changes, Cluster
 from rapid.blocking.messaging import messages

@@ -12,11 +12,11 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, Generic, TypeVar
 
-from rapid.concurrency import green
-from rapid.concurrency.futures import uncancellable_future
-from rapid.concurrency.originals import RLock
-from rapid.concurrency.threads import start_loop
-from rapid.concurrency.waiting import wait_for_all
+from rapid._base.concurrency import green
+from rapid._base.concurrency.futures import uncancellable_future
+from rapid._base.concurrency.originals import RLock
+from rapid._base.concurrency.threads import start_loop
+from rapid._base.concurrency.waiting import wait_for_all
 from rapid.errors import StateError
 
 Result = TypeVar("Result")

@@ -5,13 +5,13 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, suppress
 from typing import TYPE_CHECKING, Self, cast
 
+from rapid._base.concurrency.no_loop import require_no_loop
+from rapid._base.concurrency.waiting import wait_for_result
 from rapid.blocking.member import Cluster, unwrap
-from rapid.concurrency.no_loop import require_no_loop
-from rapid.concurrency.waiting import wait_for_result
 from rapid.durations import Duration
 
 if TYPE_CHECKING:
-    from rapid.locking.claims import HeldLock
+    from rapid._features.locking.claims import HeldLock
 
 
 class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
@@ -23,7 +23,7 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
     """
 
     def __init__(self, cluster: Cluster, name: str = "") -> None:
-        from rapid.locking.service import Service  # imported lazily for a faster start
+        from rapid._features.locking.service import Service  # imported lazily for a faster start
 
         self._service = Service(unwrap(cluster), name)
 
@@ -34,7 +34,7 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
         return self
 
     def __exit__(self, *exception: object) -> None:
-        from rapid.work.job import PATIENCE  # loaded with the service
+        from rapid._features.work.job import PATIENCE  # loaded with the service
 
         services = self._service.services
         if services.is_mine:  # a forked child has nothing to end

@@ -11,22 +11,22 @@ from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 
 from rapid import cluster
-from rapid.arguments import require_bool
+from rapid._base.arguments import require_bool
+from rapid._base.callables import require_function
+from rapid._base.concurrency import green
+from rapid._base.concurrency.no_loop import require_no_loop
+from rapid._base.concurrency.originals import monotonic
+from rapid._base.concurrency.threads import start_application_thread
+from rapid._base.concurrency.waiting import Event, released
+from rapid._member.runtime import sigterm
+from rapid._member.runtime.feed import Reader, ViewFilter
+from rapid._member.runtime.options import AnyFailureDetector
+from rapid._member.runtime.services.lease import Lease
+from rapid._member.runtime.subscription import ListCalls, WatchCalls, call_on_this_thread
 from rapid.blocking.calls import CALLS, Start
-from rapid.callables import require_function
-from rapid.concurrency import green
-from rapid.concurrency.no_loop import require_no_loop
-from rapid.concurrency.originals import monotonic
-from rapid.concurrency.threads import start_application_thread
-from rapid.concurrency.waiting import Event, released
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.overlay.member import Endpoint, Member, NodeId
-from rapid.runtime import sigterm
-from rapid.runtime.feed import Reader, ViewFilter
-from rapid.runtime.options import AnyFailureDetector
-from rapid.runtime.services.lease import Lease
-from rapid.runtime.subscription import ListCalls, WatchCalls, call_on_this_thread
 from rapid.settings import Settings
 from rapid.views.differences import Differences
 from rapid.views.hashing import Key, Where
@@ -35,11 +35,11 @@ from rapid.views.status import MemberStatus
 from rapid.views.view import Change, View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
-    from rapid.runtime.health_checks import HealthCheck
-    from rapid.runtime.seeds import SeedProvider
-    from rapid.runtime.sickness import CheckFunction, SelfCheck
-    from rapid.ticks.status import ScheduleStatus
-    from rapid.transport.tls import TLS
+    from rapid._member.runtime.health_checks import HealthCheck
+    from rapid._member.runtime.seeds import SeedProvider
+    from rapid._member.runtime.sickness import CheckFunction, SelfCheck
+    from rapid._member.ticks.status import ScheduleStatus
+    from rapid._member.transport.tls import TLS
     from rapid.views.lock_status import LockStatus
     from rapid.views.work_status import WorkStatus
 

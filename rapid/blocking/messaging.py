@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Self, TypeVar, cast
 
+from rapid._base.callables import require_function
 from rapid.blocking.member import Cluster, unwrap
 from rapid.blocking.work import ThreadBlock, on_thread
-from rapid.callables import require_function
 from rapid.durations import Duration
 from rapid.errors import CallError
 from rapid.overlay.member import Endpoint, Member
@@ -32,7 +32,7 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
         missed: Callable[[], object] | None = None,
         queue_limit: int = 64 * 1024 * 1024,
     ) -> None:
-        from rapid.messaging import block  # imported lazily for a faster start
+        from rapid._features.messaging import block  # imported lazily for a faster start
 
         member = unwrap(cluster)
         for field, function, count in (("handle", handle, 2), ("missed", missed, 0)):

@@ -9,30 +9,30 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid import cluster
+from rapid._base.callables import require_function
+from rapid._base.concurrency.no_loop import require_no_loop
+from rapid._features.work.signatures import require_work
+from rapid._member.runtime.services import services_of
 from rapid.blocking.member import Cluster, unwrap
-from rapid.callables import require_function
-from rapid.concurrency.no_loop import require_no_loop
 from rapid.durations import Duration
 from rapid.overlay.member import Member
-from rapid.runtime.services import services_of
 from rapid.views.hashing import Key, RingKey, Where
 from rapid.views.ring_changes import MakeRing
 from rapid.views.token import FencingToken
 from rapid.views.view import View
-from rapid.work.signatures import require_work
 
 if TYPE_CHECKING:
     from datetime import datetime, tzinfo
 
-    from rapid.work.on_thread import OnThread
-    from rapid.work.placed_changes import Place
+    from rapid._features.work.on_thread import OnThread
+    from rapid._features.work.placed_changes import Place
 
 
 class ThreadBlock:
     """A block whose functions run on threads, when its asynchronous counterpart says so."""
 
     def __init__(self, of: cluster.Cluster, terms: AbstractAsyncContextManager[object]) -> None:
-        from rapid.work.loop_block import LoopBlock
+        from rapid._features.work.loop_block import LoopBlock
 
         self._services = services_of(of)
         self._block = LoopBlock(terms)
@@ -129,7 +129,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         successor_timeout: Duration | None = None,
         oldest: bool = False,
     ) -> None:
-        from rapid.work import singleton as leadership  # imported lazily for a faster start
+        from rapid._features.work import singleton as leadership  # imported lazily for a faster start
 
         member = unwrap(cluster)
         require_work(on_thread=True, run=run, handle=handle, drain=drain, save=save, restore=restore)
@@ -233,7 +233,7 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
         move_when_hung: bool = False,
         successor_timeout: Duration | None = None,
     ) -> None:
-        from rapid.work import shards as sharding  # imported lazily for a faster start
+        from rapid._features.work import shards as sharding  # imported lazily for a faster start
 
         member = unwrap(cluster)
         require_work("shard", on_thread=True, run=run, handle=handle, drain=drain, save=save, restore=restore)
@@ -277,7 +277,7 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
 
 def on_thread(name: str, function: Callable[..., object] | None, *, stops: bool = True) -> OnThread | None:
     """Return an async function that runs this one on a thread; ``stops`` passes it the event."""
-    from rapid.work.on_thread import OnThread
+    from rapid._features.work.on_thread import OnThread
 
     return None if function is None else OnThread(name, function, "a function", stops=stops)
 
@@ -307,9 +307,9 @@ class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with bloc
         where: Where | None = None,
         handoff_timeout: Duration = 10.0,
     ) -> None:
-        from rapid.scheduling import block as scheduling
-        from rapid.scheduling.job import choose_name
-        from rapid.work.on_thread import OnThread, requires_arguments
+        from rapid._features.scheduling import block as scheduling
+        from rapid._features.scheduling.job import choose_name
+        from rapid._features.work.on_thread import OnThread, requires_arguments
 
         member, instead = unwrap(cluster), "a function that takes a tick and a token"
         stops = callable(job) and requires_arguments(job, 3)

@@ -16,8 +16,9 @@ from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NoReturn, TextIO
 
-from rapid import __version__, deprecated
-from rapid.system.processes import is_broken_pipe
+from rapid import __version__
+from rapid import _deprecated as deprecated
+from rapid._base.system.processes import is_broken_pipe
 
 if TYPE_CHECKING:
     # commands are imported by name at run time: tools that build a single-file program need these statements

@@ -18,18 +18,18 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
-from rapid.agent.address import ADMIN
-from rapid.agent.agent_config import AgentConfig
-from rapid.agent.log_lines import printed_log
-from rapid.agent.output import Output
-from rapid.agent.printable import printable
-from rapid.agent.reports import Report, as_text, is_news
-from rapid.agent.signals import ending_signals, outlast_other_processes
-from rapid.agent.sources import configured, print_warning, written_in
-from rapid.agent.values import BASES, split_settings
+from rapid._member.parsing import unquote
+from rapid._tools.agent.address import ADMIN
+from rapid._tools.agent.agent_config import AgentConfig
+from rapid._tools.agent.log_lines import printed_log
+from rapid._tools.agent.output import Output
+from rapid._tools.agent.printable import printable
+from rapid._tools.agent.reports import Report, as_text, is_news
+from rapid._tools.agent.signals import ending_signals, outlast_other_processes
+from rapid._tools.agent.sources import configured, print_warning, written_in
+from rapid._tools.agent.values import BASES, split_settings
 from rapid.cli.pairs import metadata_of
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError, StateError
-from rapid.parsing import unquote
 
 FEWER_THREADS = "-event_engine_client"
 """The gRPC experiment to disable. Without it a message passes through fewer threads."""
@@ -41,7 +41,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
         "Run one member until SIGTERM, SIGINT or SIGHUP, then leave. A second signal ends it without"
         " waiting for the others to agree. With --state it stays a member: only 'rapid leave' leaves. Other"
         " options are read from the variables"
-        " RAPID_LISTEN, RAPID_SEEDS and so on, then from the file; docs/agent.md lists all of them."
+        " RAPID_LISTEN, RAPID_SEEDS and so on, then from the file; "
+        "docs/operations/agent.md lists all of them."
     )
     parser.epilog = (
         "Exit status: 0 after a signal or 'rapid leave', 1 when it could not listen or join or was evicted, 2"
@@ -294,7 +295,7 @@ def run(args: argparse.Namespace) -> int:
         configuration = configured(arguments, args.config)
     except (MetadataError, SettingsError) as problem:
         return _fail(problem, 2)
-    from rapid.agent.service import AgentService
+    from rapid._tools.agent.service import AgentService
 
     try:
         agent = AgentService(configuration, report, counts)
@@ -324,7 +325,7 @@ def _use_batch_scheduling() -> None:
     """Stop waking threads from preempting running ones, which lowers the cost of many agents on few cores.
 
     Threads inherit the policy, so it is set before gRPC starts its own. A policy that the user chose stays.
-    docs/performance.md has the measurements.
+    docs/internals/performance.md has the measurements.
     """
     if sys.platform == "linux":
         # a sandbox may forbid it, and musl does not support it: the agent is only slower then
@@ -335,7 +336,7 @@ def _use_batch_scheduling() -> None:
 
 def _load() -> None:
     """Import the modules of a member before they are needed."""
-    import_module("rapid.runtime.member_run")
+    import_module("rapid._member.runtime.member_run")
     if not gc.isenabled():
         # the entry point disabled garbage collection; all objects so far are permanent and need no search
         gc.freeze()

@@ -8,14 +8,14 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from rapid.agent.table import table
-from rapid.bench import calibration, comparison, export
-from rapid.bench import report as reports
-from rapid.bench.progress import followed
-from rapid.bench.ratio import METHOD
-from rapid.bench.runs import Run, load
-from rapid.bench.sections import list_caveats, sections
-from rapid.bench.store import Store
+from rapid._tools.agent.table import table
+from rapid._tools.bench import calibration, comparison, export
+from rapid._tools.bench import report as reports
+from rapid._tools.bench.progress import followed
+from rapid._tools.bench.ratio import METHOD
+from rapid._tools.bench.runs import Run, load
+from rapid._tools.bench.sections import list_caveats, sections
+from rapid._tools.bench.store import Store
 from rapid.cli import bench_run
 from rapid.cli.bench_run import FILE
 from rapid.errors import RapidError

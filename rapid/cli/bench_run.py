@@ -14,28 +14,28 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from rapid.bench import capacity, sweep
-from rapid.bench.checkout import ROOT, find_other_checkout, is_checkout
-from rapid.bench.commit import Export, export
-from rapid.bench.environment import LOG_LEVEL, list_ignored
-from rapid.bench.experiments import ANY_LAYOUT, COLD, EXPERIMENTS, FORMING, GROUPS
-from rapid.bench.layout import Layout
-from rapid.bench.machine import Machine, read_machine
-from rapid.bench.matrix import PAUSES, Matrix
-from rapid.bench.origin import LIMIT
-from rapid.bench.overview import format_results, warn_of_others
-from rapid.bench.peers import PEERS, Peer, named
-from rapid.bench.progress import show
-from rapid.bench.runner import Baseline, load_results, run_plans
-from rapid.bench.runs import Run
-from rapid.bench.sections import sections
-from rapid.bench.store import FAILED, MISSING, SPOILED, Store
-from rapid.bench.testbed import LocalTestbed, Testbed, open_testbed
-from rapid.bench.virtual import MODELS
+from rapid._base.system.processes import allow_all_descriptors
+from rapid._member.parsing import duration, split_list
+from rapid._tools.bench import capacity, sweep
+from rapid._tools.bench.checkout import ROOT, find_other_checkout, is_checkout
+from rapid._tools.bench.commit import Export, export
+from rapid._tools.bench.environment import LOG_LEVEL, list_ignored
+from rapid._tools.bench.experiments import ANY_LAYOUT, COLD, EXPERIMENTS, FORMING, GROUPS
+from rapid._tools.bench.layout import Layout
+from rapid._tools.bench.machine import Machine, read_machine
+from rapid._tools.bench.matrix import PAUSES, Matrix
+from rapid._tools.bench.origin import LIMIT
+from rapid._tools.bench.overview import format_results, warn_of_others
+from rapid._tools.bench.peers import PEERS, Peer, named
+from rapid._tools.bench.progress import show
+from rapid._tools.bench.runner import Baseline, load_results, run_plans
+from rapid._tools.bench.runs import Run
+from rapid._tools.bench.sections import sections
+from rapid._tools.bench.store import FAILED, MISSING, SPOILED, Store
+from rapid._tools.bench.testbed import LocalTestbed, Testbed, open_testbed
+from rapid._tools.bench.virtual import MODELS
 from rapid.cli.simulated_size import check_size
 from rapid.errors import RapidError
-from rapid.parsing import duration, split_list
-from rapid.system.processes import allow_all_descriptors
 
 FILE = Path("bench.sqlite")
 

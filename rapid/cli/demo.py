@@ -11,17 +11,17 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from rapid.agent.fleet import AgentProcess, Fleet, Overdue, named
-from rapid.agent.forking import fork_server
-from rapid.agent.printable import printable
-from rapid.agent.signals import call_at, ending_signals
-from rapid.bench import capacity, peers
-from rapid.bench.layout import Layout
-from rapid.bench.machine import read_machine
+from rapid._member.parsing import duration
+from rapid._tools.agent.fleet import AgentProcess, Fleet, Overdue, named
+from rapid._tools.agent.forking import fork_server
+from rapid._tools.agent.printable import printable
+from rapid._tools.agent.signals import call_at, ending_signals
+from rapid._tools.bench import capacity, peers
+from rapid._tools.bench.layout import Layout
+from rapid._tools.bench.machine import read_machine
 from rapid.cli.agreement import summary
 from rapid.cli.display import Display, display_for
 from rapid.errors import RapidError
-from rapid.parsing import duration
 from rapid.proto.values import MEMBERS_LIMIT
 
 AT_ONCE = 8

@@ -12,10 +12,10 @@ from contextlib import AbstractContextManager
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
-from rapid.agent.fleet import AgentProcess
-from rapid.agent.output import FLUSH, LineWriter
-from rapid.agent.printable import printable
-from rapid.system.processes import is_broken_pipe
+from rapid._base.system.processes import is_broken_pipe
+from rapid._tools.agent.fleet import AgentProcess
+from rapid._tools.agent.output import FLUSH, LineWriter
+from rapid._tools.agent.printable import printable
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

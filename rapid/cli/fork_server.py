@@ -17,10 +17,10 @@ import sys
 from contextlib import suppress
 from importlib import import_module
 
+from rapid._base.system.unix import os, signal, socket
+from rapid._member.preloading import preload
 from rapid.cli import entry
 from rapid.cli.agent import FEWER_THREADS
-from rapid.preloading import preload
-from rapid.system.unix import os, signal, socket
 
 
 def main() -> None:
@@ -28,7 +28,7 @@ def main() -> None:
     gc.disable()
     os.environ.setdefault("GRPC_EXPERIMENTS", FEWER_THREADS)
     preload()
-    import_module("rapid.agent.service")
+    import_module("rapid._tools.agent.service")
     if descriptors := _serve():
         _prepare_child(descriptors)
         entry()

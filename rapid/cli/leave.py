@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 
-from rapid.agent.printable import printable
+from rapid._tools.agent.printable import printable
 from rapid.cli import remote
 
 

@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
+from rapid._member.parsing import parse_address, split_list
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint
-from rapid.parsing import parse_address, split_list
 
 if TYPE_CHECKING:
-    from rapid.transport.tls import TLS
-    from rapid.transport.transport import Transport
+    from rapid._member.transport.tls import TLS
+    from rapid._member.transport.transport import Transport
 
 TLS_OPTIONS = {
     "secret_file": ("FILE", "a file with the members' shared secret; or set RAPID_SECRET"),
@@ -49,8 +49,8 @@ def parse_members(arguments: Iterable[str]) -> list[Endpoint]:
 @asynccontextmanager
 async def open_transport(tls: TLS | None) -> AsyncIterator[Transport]:
     """Yield a transport that only asks."""
+    from rapid._member.transport.transport import Transport
     from rapid.settings import Settings
-    from rapid.transport.transport import Transport
 
     # it never listens, so nothing is received, and nothing is sent that could fail
     transport = Transport(Settings.lan(), lambda *_: None, lambda *_: None, Counter(), tls)

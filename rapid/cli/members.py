@@ -7,16 +7,16 @@ import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from rapid.agent.metadata import without_marks
-from rapid.agent.printable import natural, pair, printable, quoted
-from rapid.agent.table import BOLD, GREEN, styled, table
+from rapid._tools.agent.metadata import without_marks
+from rapid._tools.agent.printable import natural, pair, printable, quoted
+from rapid._tools.agent.table import BOLD, GREEN, styled, table
 from rapid.cli import member_port, remote
 from rapid.errors import RapidError
 
 if TYPE_CHECKING:
-    from rapid.agent.inquiry import Report
+    from rapid._member.transport.tls import TLS
+    from rapid._tools.agent.inquiry import Report
     from rapid.overlay.member import Endpoint
-    from rapid.transport.tls import TLS
 
 NAMED = 6
 """The number of shards that the table names for each member and block."""
@@ -74,7 +74,7 @@ def _show_from_member(args: argparse.Namespace, options: dict[str, str]) -> int:
     # asking an agent needs neither
     import asyncio
 
-    from rapid.agent.sources import configured, print_warning
+    from rapid._tools.agent.sources import configured, print_warning
 
     try:
         given = member_port.parse_members(args.members)
@@ -93,8 +93,8 @@ def _show_from_member(args: argparse.Namespace, options: dict[str, str]) -> int:
 
 async def _ask(given: list[Endpoint], tls: TLS | None) -> Report:
     """Return the report of the first member that has a view."""
-    from rapid.agent.inquiry import list_members
-    from rapid.transport.status_client import Failure, NoStatus
+    from rapid._member.transport.status_client import Failure, NoStatus
+    from rapid._tools.agent.inquiry import list_members
 
     problems, has_answered = [], False
     async with member_port.open_transport(tls) as transport:
@@ -200,7 +200,7 @@ def _list_problems(view: remote.Answer) -> list[str]:
 
 def _title(block: remote.Answer) -> str:
     # it loads asyncio, which a cluster without work can spare
-    from rapid.runtime.services.survey import LOCKS_PREFIX
+    from rapid._member.runtime.services.survey import LOCKS_PREFIX
 
     if block["name"].startswith(LOCKS_PREFIX):
         return f"grantor of {quoted(block['name'].removeprefix(LOCKS_PREFIX) or 'locks')}"

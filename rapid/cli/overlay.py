@@ -9,12 +9,12 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
 
-from rapid.agent.printable import printable
+from rapid._member.parsing import decode, normalize_address, parse_address_lines
+from rapid._tools.agent.printable import printable
 from rapid.errors import EndpointError, RapidError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.expander import Expansion, drawing, expansion
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.parsing import decode, normalize_address, parse_address_lines
 from rapid.settings import Settings
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from rapid.agent.sources import print_warning
-from rapid.agent.values import read_pair
+from rapid._tools.agent.sources import print_warning
+from rapid._tools.agent.values import read_pair
 from rapid.errors import MetadataError
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 import json
 
-from rapid.agent.printable import printable
+from rapid._member.parsing import parse_address
+from rapid._tools.agent.printable import printable
 from rapid.cli import remote
 from rapid.errors import EndpointError
-from rapid.parsing import parse_address
 
 
 def configure(parser: argparse.ArgumentParser) -> None:

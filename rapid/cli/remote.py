@@ -14,11 +14,11 @@ from http.client import HTTPException, HTTPResponse, IncompleteRead
 from typing import Any, Never
 from urllib.parse import quote
 
-from rapid.agent.address import ADMIN, admin_url, is_token
-from rapid.agent.printable import printable
+from rapid._member.parsing import trim, unquote
+from rapid._tools.agent.address import ADMIN, admin_url, is_token
+from rapid._tools.agent.printable import printable
 from rapid.errors import WITHOUT_SSL, EndpointError, RapidError
 from rapid.overlay.member import Endpoint
-from rapid.parsing import trim, unquote
 
 VARIABLE = "RAPID_ADMIN"
 TOKEN = "RAPID_ADMIN_TOKEN"

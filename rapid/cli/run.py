@@ -14,19 +14,19 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from rapid.agent.address import ADMIN
-from rapid.agent.command.shard_list import parse_shards
-from rapid.agent.log_lines import printed_log
-from rapid.agent.printable import printable
-from rapid.agent.reports import Report
-from rapid.agent.sources import configured, print_warning, written_in
+from rapid._member.parsing import duration
+from rapid._tools.agent.address import ADMIN
+from rapid._tools.agent.command.shard_list import parse_shards
+from rapid._tools.agent.log_lines import printed_log
+from rapid._tools.agent.printable import printable
+from rapid._tools.agent.reports import Report
+from rapid._tools.agent.sources import configured, print_warning, written_in
 from rapid.cli import agent
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError
-from rapid.parsing import duration
 
 if TYPE_CHECKING:
-    from rapid.agent.command.runner import CommandRunner
-    from rapid.agent.service import AgentService
+    from rapid._tools.agent.command.runner import CommandRunner
+    from rapid._tools.agent.service import AgentService
 
 STOPPING = ("SIGTERM", "SIGINT")
 PASSED_ON = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
@@ -117,8 +117,8 @@ def run(args: argparse.Namespace) -> int:
         return _fail("no command given; write it after --, as in: rapid run --name beat -- celery beat", 2)
     if not args.name.strip():
         return _fail("--name is empty; give the work a name, such as --name beat", 2)
-    from rapid.agent.command.runner import CommandRunner, start_failure_status
-    from rapid.agent.service import AgentService
+    from rapid._tools.agent.command.runner import CommandRunner, start_failure_status
+    from rapid._tools.agent.service import AgentService
 
     # a member that stands by would otherwise find out only at a failover
     if shutil.which(command[0]) is None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 import json
 
-from rapid.agent.printable import printable
-from rapid.agent.table import table
+from rapid._tools.agent.printable import printable
+from rapid._tools.agent.table import table
 from rapid.cli import remote
 
 DONE = {

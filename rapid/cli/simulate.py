@@ -13,12 +13,12 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 from math import inf
 
-from rapid import deprecated
+from rapid import _deprecated as deprecated
+from rapid._member.parsing import duration
 from rapid.cli import studies
 from rapid.cli.studies import jobs
 from rapid.cli.workers import pool
 from rapid.errors import RapidError
-from rapid.parsing import duration
 from rapid.simulation.random_worlds.by_seed import never_occurred, run_seed
 from rapid.simulation.random_worlds.outcome import Outcome
 

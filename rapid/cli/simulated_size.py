@@ -10,7 +10,7 @@ MEMBER_BYTES = 250
 
 def check_size(nodes: int) -> str | None:
     """Return why so many members cannot be simulated on this machine, or None."""
-    from rapid.bench.machine import read_machine
+    from rapid._tools.bench.machine import read_machine
 
     try:
         machine = read_machine()

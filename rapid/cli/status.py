@@ -14,19 +14,19 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any, cast
 
 from rapid import __version__
-from rapid.agent.printable import printable
-from rapid.agent.sources import configured
-from rapid.agent.table import BOLD, styled, table
+from rapid._base.system import SLOWEST_REFUSAL
+from rapid._member.parsing import parse_duration
+from rapid._tools.agent.printable import printable
+from rapid._tools.agent.sources import configured
+from rapid._tools.agent.table import BOLD, styled, table
 from rapid.cli import member_port
 from rapid.errors import EndpointError, RapidError, SettingsError
 from rapid.overlay.member import Endpoint
-from rapid.parsing import parse_duration
-from rapid.system import SLOWEST_REFUSAL
 
 if TYPE_CHECKING:
-    from rapid.agent.diagnosis import Finding
-    from rapid.agent.inquiry import Answer, Report
-    from rapid.transport.tls import TLS
+    from rapid._member.transport.tls import TLS
+    from rapid._tools.agent.diagnosis import Finding
+    from rapid._tools.agent.inquiry import Answer, Report
 
 CELL = 60
 """The most characters in a cell of the table. The findings and the JSON have the rest."""
@@ -137,8 +137,8 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _read_directory(path: str, cluster_name: str | None) -> list[Endpoint]:
+    from rapid._member.runtime.seeds import Directory
     from rapid.discovery import directory
-    from rapid.runtime.seeds import Directory
 
     try:
         with closing(cast(Directory, directory(path)).open(cluster_name)) as reader:
@@ -150,7 +150,7 @@ def _read_directory(path: str, cluster_name: str | None) -> list[Endpoint]:
 async def _examine(
     given: Sequence[Endpoint], tls: TLS | None, args: argparse.Namespace, *, several_services: bool
 ) -> tuple[list[Answer], list[Finding]]:
-    from rapid.agent.diagnosis import examine
+    from rapid._tools.agent.diagnosis import examine
 
     async with member_port.open_transport(tls) as transport:
         return await examine(
@@ -229,7 +229,7 @@ def _describe(answer: Answer) -> list[str]:
 
 def _describe_work(block: Report) -> str:
     """Describe what runs on a member, such as ``tenants 2/8``."""
-    from rapid.agent.diagnosis import title
+    from rapid._tools.agent.diagnosis import title
 
     name, running = title(block), block["running"]
     if block["kind"] == "locks":

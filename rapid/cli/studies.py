@@ -10,6 +10,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from rapid._base.system.processes import is_broken_pipe
 from rapid.cli import figures
 from rapid.cli.progress import followed
 from rapid.cli.simulated_size import check_size
@@ -23,7 +24,6 @@ from rapid.simulation.studies.costs import Cost, CostStudy
 from rapid.simulation.studies.growth import Bootstrap, GrowthStudy, exponents
 from rapid.simulation.studies.load import Load, LoadStudy
 from rapid.simulation.studies.spectrum import PAPER_BOUND, Spectrum, SpectrumStudy
-from rapid.system.processes import is_broken_pipe
 
 Part = TypeVar("Part")
 Measured = TypeVar("Measured")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 import json
 
-from rapid.agent.metadata import without_marks
-from rapid.agent.printable import pair, printable
-from rapid.agent.sources import print_warning
-from rapid.agent.values import read_free_text
+from rapid._tools.agent.metadata import without_marks
+from rapid._tools.agent.printable import pair, printable
+from rapid._tools.agent.sources import print_warning
+from rapid._tools.agent.values import read_free_text
 from rapid.cli import remote
 from rapid.cli.pairs import metadata_of
 from rapid.errors import MetadataError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 
-from rapid.agent.reports import as_text, is_news
+from rapid._tools.agent.reports import as_text, is_news
 from rapid.cli import remote
 
 

@@ -6,12 +6,12 @@ import argparse
 import json
 from typing import Any
 
-from rapid.agent.printable import printable
-from rapid.agent.reports import stamp, status_text
-from rapid.agent.table import BOLD, styled, table
+from rapid._member.parsing import parse_address
+from rapid._tools.agent.printable import printable
+from rapid._tools.agent.reports import stamp, status_text
+from rapid._tools.agent.table import BOLD, styled, table
 from rapid.cli import remote
 from rapid.errors import EndpointError
-from rapid.parsing import parse_address
 
 
 def configure(parser: argparse.ArgumentParser) -> None:

@@ -10,6 +10,8 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from rapid._features.work.shards import shards
+from rapid._features.work.singleton import singleton
 from rapid.declarative.connections import require_location
 from rapid.declarative.planner import Planner
 from rapid.declarative.published import Owners
@@ -18,8 +20,6 @@ from rapid.errors import MissingExtraError, SettingsError, StateError, WaitTimeo
 from rapid.views.hashing import Key
 from rapid.views.token import FencingToken
 from rapid.views.view import View
-from rapid.work.shards import shards
-from rapid.work.singleton import singleton
 
 if TYPE_CHECKING:
     from rapid.cluster import Cluster

@@ -6,12 +6,12 @@ import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from logging import WARNING
 
+from rapid._base.log import log
+from rapid._member.parsing import parse_int, unquote
 from rapid.declarative.database import Database, quoted
 from rapid.declarative.errors import DataError
 from rapid.errors import SettingsError
-from rapid.log import log
 from rapid.overlay.member import Member
-from rapid.parsing import parse_int, unquote
 
 AMBIGUOUS = re.compile(r"[+-]?[1-9]\d{0,2}\.\d{3}")
 """``1.000`` is one in some countries and a thousand in others."""

@@ -9,7 +9,8 @@ from logging import WARNING
 
 from sqlglot import exp
 
-from rapid.concurrency.originals import monotonic
+from rapid._base.concurrency.originals import monotonic
+from rapid._base.log import log
 from rapid.declarative.connections import Connection, adapt
 from rapid.declarative.database import PREFIX
 from rapid.declarative.errors import DataError, PolicyError
@@ -23,7 +24,6 @@ from rapid.declarative.search import Search
 from rapid.declarative.solver import start_solver
 from rapid.declarative.tables import Relation, Snapshot, read_relation
 from rapid.durations import Duration, require_seconds
-from rapid.log import log
 
 
 class Model:

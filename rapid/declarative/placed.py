@@ -8,14 +8,14 @@ from collections.abc import Mapping, Sequence
 from logging import WARNING
 from typing import Generic, cast
 
-from rapid.concurrency.originals import monotonic
+from rapid._base.concurrency.originals import monotonic
+from rapid._base.log import log
 from rapid.declarative.connections import adapt, connect, is_url, require_location
 from rapid.declarative.database import Database
 from rapid.declarative.sqlite import SQLite, open_file
 from rapid.declarative.stored import require_format
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError, StateError
-from rapid.log import log
 from rapid.views.hashing import Key
 from rapid.views.view import View
 

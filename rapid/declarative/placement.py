@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
+from rapid._features.work.thread_calls import keep_block_open
+from rapid._member.runtime.services.lease_rules import is_idle
 from rapid.declarative.connections import Connection, adapt
 from rapid.declarative.database import Database, quoted
 from rapid.declarative.errors import Superseded
@@ -16,10 +18,8 @@ from rapid.declarative.policy import PolicySource
 from rapid.declarative.stored import create_tables, require_format
 from rapid.declarative.tables import Snapshot
 from rapid.durations import Duration, require_seconds
-from rapid.runtime.services.lease_rules import is_idle
 from rapid.views.token import FencingToken
 from rapid.views.view import View
-from rapid.work.thread_calls import keep_block_open
 
 KEPT = 8
 """The number of plans whose moves are kept, so that a lagging member can reconstruct its view's placement."""

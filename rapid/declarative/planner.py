@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING
 
 from xxhash import xxh3_64_hexdigest
 
-from rapid.concurrency.originals import monotonic
+from rapid._base.concurrency.originals import monotonic
+from rapid._base.log import log
+from rapid._features.work.job import retry_pause
+from rapid._member.runtime.services import services_of
+from rapid._member.runtime.services.agreed_values import values_refusal
 from rapid.declarative.placed import WARN_AFTER
 from rapid.declarative.published import Progress, Published, decode_error, encode_error, encode_plan
 from rapid.errors import RapidError, StateError, WaitTimeout
-from rapid.log import log
-from rapid.runtime.services import services_of
-from rapid.runtime.services.agreed_values import values_refusal
 from rapid.views.view import View
-from rapid.work.job import retry_pause
 
 if TYPE_CHECKING:
     from rapid.cluster import Cluster

@@ -14,9 +14,9 @@ from sqlglot.dialects import SQLite
 from sqlglot.errors import ParseError, TokenError
 from sqlglot.tokens import Token, TokenType  # type: ignore[attr-defined]  # it does not say that it has them
 
+from rapid._member.parsing import decode
 from rapid.declarative.dialect import HIDDEN, find_ambiguity, protect, restore
 from rapid.declarative.errors import PolicyError
-from rapid.parsing import decode
 
 PolicySource = str | bytes | PathLike[str]
 FILE_LIMIT = 16 << 20

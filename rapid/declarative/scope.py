@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from rapid.concurrency.originals import monotonic
+from rapid._base.concurrency.originals import monotonic
 from rapid.declarative import greedy
 from rapid.declarative.choices import Choices, Sample
 from rapid.declarative.ground import add

@@ -6,7 +6,7 @@ import random
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from rapid.concurrency.originals import monotonic
+from rapid._base.concurrency.originals import monotonic
 from rapid.declarative import greedy
 from rapid.declarative.ceiling import ceiling
 from rapid.declarative.choices import Sample, values_of, write_values

@@ -14,14 +14,14 @@ from typing import Any
 
 import ortools  # noqa: F401 - a missing extra is reported on import, not by the solver process
 
-from rapid.concurrency.green import find_subprocess
-from rapid.concurrency.originals import monotonic
-from rapid.concurrency.threads import start_thread
-from rapid.concurrency.waiting import Queue
+from rapid._base.concurrency.green import find_subprocess
+from rapid._base.concurrency.originals import monotonic
+from rapid._base.concurrency.threads import start_thread
+from rapid._base.concurrency.waiting import Queue
+from rapid._base.log import log
 from rapid.declarative import worker
 from rapid.declarative.program import TRUE, Linear, Program
 from rapid.errors import StateError
-from rapid.log import log
 
 GRACE = 0.05
 """Seconds by which the solver may overrun its time limit before it is killed."""

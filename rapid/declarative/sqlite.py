@@ -8,9 +8,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+from rapid._base.system.files import format_sqlite_uri
 from rapid.declarative.database import OPEN_TRANSACTION, Database, ForeignKey, Table, quoted
 from rapid.errors import StateError
-from rapid.system.files import format_sqlite_uri
 
 
 class SQLite(Database):

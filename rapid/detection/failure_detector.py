@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from math import erfc, fsum, inf, log10, sqrt
 from typing import Protocol, runtime_checkable
 
-from rapid.arguments import require_number, require_whole
+from rapid._base.arguments import require_number, require_whole
+from rapid._base.values import public_value
 from rapid.errors import SettingsError
-from rapid.values import public_value
 
 
 @runtime_checkable

@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
-from rapid.concurrency.originals import RLock
-from rapid.runtime.services.clock import clock
+from rapid._base.concurrency.originals import RLock
+from rapid._member.runtime.services.clock import clock
 
 GAP = b""
 """Stands in a queue where messages were lost."""

@@ -8,15 +8,15 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 import rapid
-from rapid.arguments import require_whole
+from rapid._base.arguments import require_whole
+from rapid._base.log import log
+from rapid._features.messaging.block import require_name
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.environment import environment
 from rapid.durations import Duration, require_seconds
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.channel_queues import GAP, Queues
 from rapid.integrations.topic import GivenCluster, Topic
-from rapid.log import log
-from rapid.messaging.block import require_name
-from rapid.runtime.services.clock import clock
-from rapid.runtime.services.environment import environment
 
 if TYPE_CHECKING:
     from rapid.integrations.asgi.messages import Receive, Scope, Send

@@ -10,8 +10,8 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from functools import update_wrapper
 from typing import Annotated, Any, Self, TypeVar, cast
 
-from rapid import deprecated
-from rapid.callables import require_function
+from rapid import _deprecated as deprecated
+from rapid._base.callables import require_function
 from rapid.cluster import Cluster
 from rapid.errors import MissingExtraError, StateError
 from rapid.integrations import health

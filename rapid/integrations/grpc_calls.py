@@ -12,8 +12,8 @@ from functools import partial
 from typing import Any, Self
 from weakref import WeakSet
 
+from rapid._base.grpc_import import grpc
 from rapid.errors import PlacementError
-from rapid.grpc_import import grpc
 
 _Code = grpc.StatusCode
 _CANCELLED = "Locally cancelled by application!"

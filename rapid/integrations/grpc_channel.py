@@ -12,11 +12,11 @@ from types import MappingProxyType, TracebackType
 from typing import Any, Self
 from weakref import WeakSet
 
-from rapid.callables import require_function, seems_async
+from rapid._base.callables import require_function, seems_async
+from rapid._base.grpc_import import grpc
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
-from rapid.grpc_import import grpc
 from rapid.integrations.grpc_calls import KINDS, Backend, NoBackendError, ProxyCall, create_error
 from rapid.integrations.services import service_address
 from rapid.overlay.member import LEVEL_0_5, Member

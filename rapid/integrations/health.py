@@ -6,7 +6,7 @@ import json
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Literal
 
-from rapid import deprecated
+from rapid import _deprecated as deprecated
 from rapid.integrations import AnyCluster
 from rapid.overlay.member import Endpoint
 from rapid.views.status import MemberStatus

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, NamedTuple
 
+from rapid._member.runtime.services import services_of
 from rapid.blocking.member import unwrap
 from rapid.cluster import Cluster
 from rapid.integrations import AnyCluster
 from rapid.integrations.tally import ChangeCounts
-from rapid.runtime.services import services_of
 from rapid.views.status import MemberState, MemberStatus
 
 Sample = tuple[int, tuple[str, ...]]

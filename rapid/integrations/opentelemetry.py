@@ -9,9 +9,9 @@ from typing import ClassVar
 from weakref import WeakSet
 
 from rapid import __version__
-from rapid.concurrency.originals import Lock
-from rapid.counters import COUNTERS
-from rapid.deprecated import counters as deprecated
+from rapid._base.concurrency.originals import Lock
+from rapid._base.counters import COUNTERS
+from rapid._deprecated import counters as deprecated
 from rapid.errors import MissingExtraError
 from rapid.integrations import AnyCluster
 from rapid.integrations.metrics import METRICS, Metric, Sample, counters_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from rapid.counters import COUNTERS
-from rapid.deprecated import counters as deprecated
+from rapid._base.counters import COUNTERS
+from rapid._deprecated import counters as deprecated
 from rapid.errors import MissingExtraError
 from rapid.integrations import AnyCluster
 from rapid.integrations.metrics import METRICS, counters_of, label_of

@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import rapid
-from rapid.arguments import require_flag
-from rapid.callables import require_function
-from rapid.concurrency.calling import attempt_apart
-from rapid.concurrency.mailbox import Mailbox
+from rapid._base.arguments import require_flag
+from rapid._base.callables import require_function
+from rapid._base.concurrency.calling import attempt_apart
+from rapid._base.concurrency.mailbox import Mailbox
+from rapid._features.messaging.block import require_name
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.topic import GivenCluster, Topic
-from rapid.messaging.block import require_name
 
 try:
     from socketio.async_pubsub_manager import AsyncPubSubManager

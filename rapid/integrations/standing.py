@@ -1,5 +1,5 @@
-"""A deprecated import path; :mod:`rapid.deprecated` has its names."""
+"""A deprecated import path; :mod:`rapid._deprecated` has its names."""
 
-from rapid import deprecated
+from rapid import _deprecated as deprecated
 
 deprecated.install(__name__)

@@ -16,22 +16,22 @@ from typing import Any, TypeVar
 
 import rapid
 from rapid import blocking, discovery
-from rapid.arguments import require_bool
+from rapid._base.arguments import require_bool
+from rapid._base.callables import seems_async
+from rapid._base.concurrency.futures import submit
+from rapid._base.concurrency.threads import start_loop
+from rapid._base.concurrency.waiting import wait_for_result
+from rapid._base.log import flushed, log
+from rapid._base.log_thread import FLUSH_TIMEOUT
+from rapid._features.messaging.block import Handler
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.environment import environment
+from rapid._member.runtime.services.process import is_forked
 from rapid.blocking.member import unwrap
-from rapid.callables import seems_async
-from rapid.concurrency.futures import submit
-from rapid.concurrency.threads import start_loop
-from rapid.concurrency.waiting import wait_for_result
 from rapid.errors import SettingsError
 from rapid.integrations import AnyCluster
 from rapid.integrations.topic_member import Outcome, TopicMember
 from rapid.integrations.topic_relay import Relay
-from rapid.log import flushed, log
-from rapid.log_thread import FLUSH_TIMEOUT
-from rapid.messaging.block import Handler
-from rapid.runtime.services.clock import clock
-from rapid.runtime.services.environment import environment
-from rapid.runtime.services.process import is_forked
 
 GivenCluster = AnyCluster | Callable[[], AnyCluster]
 Result = TypeVar("Result")

@@ -9,12 +9,12 @@ from contextlib import AsyncExitStack, suppress
 from typing import NamedTuple
 
 import rapid
+from rapid._features.messaging.block import Handler
+from rapid._features.messaging.peer import CONFIRMED, UNCONFIRMED
+from rapid._member.runtime.services import Services, services_of
+from rapid._member.runtime.services.setup import DirectoryReader, Setup
 from rapid.errors import BindError, StateError, WaitTimeout
-from rapid.messaging.block import Handler
-from rapid.messaging.peer import CONFIRMED, UNCONFIRMED
 from rapid.overlay.member import SENDER_KEY
-from rapid.runtime.services import Services, services_of
-from rapid.runtime.services.setup import DirectoryReader, Setup
 
 CONFIRM_TIMEOUT = 2.0
 """Seconds that sending waits for a listener."""

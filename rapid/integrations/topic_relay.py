@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Any
 
 import rapid
-from rapid.concurrency.green import find_subprocess
+from rapid._base.concurrency.green import find_subprocess
+from rapid._member.runtime.services import services_of
 from rapid.errors import RapidError, StateError
 from rapid.integrations.topic_member import Outcome, TopicMember
-from rapid.runtime.services import services_of
 
 _LENGTH = struct.Struct("<Q")
 _EXIT_TIMEOUT = 5.0

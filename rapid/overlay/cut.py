@@ -8,10 +8,10 @@ from operator import attrgetter
 
 import xxhash
 
+from rapid._base.values import public_value
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.member import Endpoint, Identifier, Member, Metadata, NodeId
 from rapid.overlay.steps import AT_ONCE, Work, complete, portions
-from rapid.values import public_value
 
 _UNKNOWN: Mapping[str, str] = Metadata()
 _REMOVAL_ORDER = attrgetter("endpoint", "node_id", "left")

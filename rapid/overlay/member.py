@@ -10,8 +10,8 @@ from itertools import filterfalse, repeat
 from random import Random
 from typing import NamedTuple, NoReturn, Self
 
+from rapid._base.values import public_value
 from rapid.errors import EndpointError, MetadataError, SettingsError
-from rapid.values import public_value
 
 METADATA_LIMIT = 16 * 1024
 PACKED_OFFERS = "rapid.work.packed"
@@ -124,15 +124,15 @@ LEVEL_0_1 = 2
 LEVEL_0_2 = 3
 """The level of version 0.2: offers, agreed values, seats, sponsors, and the tree for alerts and votes."""
 LEVEL_0_3 = 4
-"""The level of version 0.3; docs/design.md lists its features."""
+"""The level of version 0.3; docs/internals/design.md lists its features."""
 LEVEL_0_4 = 5
 """The level of version 0.4: a member holds locks only while the views show its offer."""
 LEVEL_0_5 = 6
-"""The level of version 0.5; docs/design.md lists its features."""
+"""The level of version 0.5; docs/internals/design.md lists its features."""
 LEVEL_0_6 = 7
-"""The level of version 0.6; docs/design.md lists its features."""
+"""The level of version 0.6; docs/internals/design.md lists its features."""
 LEVEL_0_7 = 8
-"""The level of version 0.7; docs/design.md lists its features."""
+"""The level of version 0.7; docs/internals/design.md lists its features."""
 SENDER_KEY = "rapid.sender"
 """In the metadata of a process that rings and leaders skip: it has joined only to send an adapter's messages,
 or it is sick. Version 0.4 knows this key, and so derives the same owners from a view with sick members."""

@@ -11,6 +11,7 @@ from functools import lru_cache
 from math import inf
 from typing import Final, TypeVar
 
+from rapid._base.values import make_many
 from rapid.consensus.statements import ROUND_LIMIT, Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import REVISION_LIMIT, Alert, AlertReason, Status
 from rapid.errors import EndpointError, MetadataError, WireError
@@ -32,7 +33,6 @@ from rapid.proto import rapid_pb2 as pb
 from rapid.proto import value_parts
 from rapid.proto.members import JOINED, UPDATED, encode_members
 from rapid.protocol.messages import EmbargoNotice
-from rapid.values import make_many
 
 FRAME: Final = "frame"
 """The bytes are not a valid frame."""

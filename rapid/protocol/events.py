@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from rapid._base.values import public_value
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.values import public_value
 
 
 @public_value

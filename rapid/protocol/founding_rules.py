@@ -1,4 +1,6 @@
-"""Who may found a cluster, and when a cluster may begin exclusive work: the table in docs/ownership.md."""
+"""Who may found a cluster, and when a cluster may begin exclusive work: the table in
+docs/internals/ownership.md.
+"""
 
 from __future__ import annotations
 

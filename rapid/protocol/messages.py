@@ -316,7 +316,7 @@ class Snapshot:
 
 @dataclass(slots=True)
 class LeaseRequest:
-    """Asks a keeper for a lease on this version (docs/ownership.md).
+    """Asks a keeper for a lease on this version (docs/internals/ownership.md).
 
     The answer repeats ``number``. All members must have the same ``duration``, in seconds.
     """

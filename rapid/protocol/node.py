@@ -134,7 +134,7 @@ class Node:
 
     @property
     def stats(self) -> Counter[str]:
-        """The counters; :mod:`rapid.counters` has their names."""
+        """The counters; :mod:`rapid._base.counters` has their names."""
         return self._context.stats
 
     def replaced(self, cluster_id: ClusterId) -> bool:
@@ -380,7 +380,7 @@ class Node:
         self._context.writes.withdraw(write)
 
     def use_lease(self, used: bool, now: float) -> None:
-        """Keep a lease on each view from now on, or no longer (docs/ownership.md).
+        """Keep a lease on each view from now on, or no longer (docs/internals/ownership.md).
 
         :class:`LeaseRenewed` reports each lease. The application works on nothing exclusively when it calls
         this, and with ``used=False`` begins nothing later.

@@ -1,6 +1,6 @@
 """Simulates clusters of up to thousands of members, with faults, in virtual time. A seed reproduces a run."""
 
-from rapid import deprecated
+from rapid import _deprecated as deprecated
 from rapid.simulation.engine.process import InstalledView, Process
 from rapid.simulation.engine.processors import Processors
 from rapid.simulation.errors import InvariantViolation, ScenarioError

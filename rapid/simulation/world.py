@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from rapid import deprecated
+from rapid import _deprecated as deprecated
 from rapid.detection.failure_detector import FailureDetectorFactory
 from rapid.errors import StateError
 from rapid.overlay.configuration import Configuration

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from itertools import cycle
 
-from rapid.arguments import require_bool, require_whole
+from rapid._base.arguments import require_bool, require_whole
 from rapid.errors import SettingsError
 from rapid.testing.engine.connections import Connection
 from rapid.testing.engine.wires import Condition, VirtualHost

@@ -7,7 +7,7 @@ from dataclasses import KW_ONLY, dataclass
 from math import inf
 from typing import TYPE_CHECKING, Self
 
-from rapid.arguments import require_number
+from rapid._base.arguments import require_number
 from rapid.durations import require_seconds
 from rapid.errors import SettingsError
 

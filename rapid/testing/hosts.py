@@ -10,11 +10,11 @@ import itertools
 from ipaddress import IPv4Address
 from typing import Any
 
-from rapid.grpc_import import grpc
+from rapid._base.grpc_import import grpc
+from rapid._member.transport.grpc_options import Options
+from rapid._member.transport.transport import virtual_hosts
 from rapid.overlay.member import Endpoint
 from rapid.testing.streams import EOF, Server, Stream
-from rapid.transport.grpc_options import Options
-from rapid.transport.transport import virtual_hosts
 
 # 240.0.0.0/4 is reserved, so no real host has one of these addresses
 _addresses = itertools.count(int(IPv4Address("240.0.0.1")))

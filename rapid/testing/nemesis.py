@@ -10,7 +10,7 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Any
 
-from rapid.arguments import require_number
+from rapid._base.arguments import require_number
 from rapid.errors import SettingsError
 from rapid.testing.faults import ActiveFault, Fault
 from rapid.testing.located import Located

@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol, Self, TypeVar
 
-from rapid.arguments import require_callable, require_whole
+from rapid._base.arguments import require_callable, require_whole
+from rapid._base.concurrency.originals import monotonic
+from rapid._base.concurrency.threads import call_on_thread, run_loop
+from rapid._base.concurrency.waiting import wait_for_result
 from rapid.cluster import Cluster
-from rapid.concurrency.originals import monotonic
-from rapid.concurrency.threads import call_on_thread, run_loop
-from rapid.concurrency.waiting import wait_for_result
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.overlay.member import Endpoint, as_endpoint

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextvars import ContextVar
 from typing import Any, overload
 
-from rapid.arguments import require_whole
+from rapid._base.arguments import require_whole
 from rapid.errors import SettingsError
 from rapid.settings import Settings
 from rapid.testing.virtual_network import VirtualNetwork

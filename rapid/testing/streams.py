@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from types import SimpleNamespace
 from typing import Any, NoReturn, Protocol
 
+from rapid._base.grpc_import import grpc
+from rapid._member.transport.grpc_options import Options
 from rapid.errors import BindError
-from rapid.grpc_import import grpc
-from rapid.transport.grpc_options import Options
 
 Metadata = Sequence[tuple[str, str | bytes]]
 

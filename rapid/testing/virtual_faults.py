@@ -9,7 +9,7 @@ from functools import partial
 from math import inf
 from typing import Any, overload
 
-from rapid.arguments import require_bool, require_number
+from rapid._base.arguments import require_bool, require_number
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError

@@ -14,12 +14,12 @@ from pathlib import Path
 from random import Random
 from typing import Any, NoReturn, TypeVar
 
-from rapid.arguments import require_callable
+from rapid._base.arguments import require_callable
+from rapid._member.runtime.services.environment import current, environment
 from rapid.cluster import Cluster
 from rapid.durations import Duration
 from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
-from rapid.runtime.services.environment import current, environment
 from rapid.settings import Settings
 from rapid.testing.engine.connections import Connection
 from rapid.testing.engine.process import Machine, Process

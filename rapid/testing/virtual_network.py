@@ -11,11 +11,11 @@ from math import inf
 from random import Random
 from typing import Any, TypeVar
 
-from rapid.arguments import require_bool, require_callable, require_whole
+from rapid._base.arguments import require_bool, require_callable, require_whole
+from rapid._member.runtime.services.environment import environment
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError, StateError
-from rapid.runtime.services.environment import environment
 from rapid.settings import Settings
 from rapid.testing.connection_faults import ConnectionFaults
 from rapid.testing.engine.runner import run_to_end

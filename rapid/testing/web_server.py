@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import TYPE_CHECKING, Any
 
-from rapid.arguments import require_callable
+from rapid._base.arguments import require_callable
 from rapid.errors import SettingsError, StateError
 from rapid.testing.programs import Program
 

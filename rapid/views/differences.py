@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from rapid.callables import require_function
+from rapid._base.callables import require_function
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint, Member
 from rapid.views.view import Change, View, ViewChange, ViewGap

@@ -10,8 +10,8 @@ from typing import TypeVar
 
 from xxhash import xxh3_64_intdigest
 
-from rapid.arguments import report_doubt, require_whole
-from rapid.callables import checked_plain, require_function
+from rapid._base.arguments import report_doubt, require_whole
+from rapid._base.callables import checked_plain, require_function
 from rapid.errors import PlacementError, SettingsError
 from rapid.overlay.age import AGE_KEY, find_joined
 from rapid.overlay.member import SENDER_KEY, Member

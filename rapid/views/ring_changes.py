@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Generic
 
-from rapid.callables import require_function
+from rapid._base.callables import require_function
 from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Evicted
 from rapid.views.hashing import HashRing, Key, checked_keys, require_ring, with_reason

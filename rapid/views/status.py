@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
+from rapid._base.values import public_value
 from rapid.overlay.member import Endpoint
-from rapid.values import public_value
 from rapid.views.view import (
     Change,
     Evicted,

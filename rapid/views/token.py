@@ -6,9 +6,9 @@ import re
 from dataclasses import dataclass
 from typing import Self, cast
 
+from rapid._base.values import public_value
 from rapid.errors import TokenError
 from rapid.overlay.member import ClusterId
-from rapid.values import public_value
 
 _TEXT = re.compile(r"([0-9a-f]{32}):(0|[1-9][0-9]{0,19})")
 _LOCK_TEXT = re.compile(_TEXT.pattern + r"\.([1-9][0-9]{0,19})")

@@ -8,7 +8,7 @@ from dataclasses import KW_ONLY, InitVar, dataclass, fields, replace
 from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
-from rapid.arguments import require_bool
+from rapid._base.arguments import require_bool
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import PROTOCOL_LEVEL, Endpoint, Member, as_endpoint

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from rapid.values import public_value
+from rapid._base.values import public_value
 
 SAMPLE = 100
 """The most items that a status names."""

@@ -26,13 +26,13 @@ from rapid import (
     ViewChange,
     ViewGap,
 )
-from rapid.agent.agent_config import AgentConfig
-from rapid.agent.log_lines import printed_log
-from rapid.agent.reports import Report, as_alert, as_report, as_text, is_news, now
+from rapid._base.log import log
+from rapid._tools.agent.agent_config import AgentConfig
+from rapid._tools.agent.log_lines import printed_log
+from rapid._tools.agent.reports import Report, as_alert, as_report, as_text, is_news, now
 from rapid.cli import COMMANDS, main
 from rapid.cli.agent import configure, given
 from rapid.detection.alert import Alert, Status
-from rapid.log import log
 from rapid.testing import virtual
 from tests.support.processes import run_python
 

@@ -12,9 +12,9 @@ from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
 
 from rapid import TLS
+from rapid._member.transport.tls import load, name_of
 from rapid.cli import main
-from rapid.transport.tls import load, name_of
-from tests.transport.authority import CertificateAuthority, verify_strictly
+from tests.member.transport.authority import CertificateAuthority, verify_strictly
 
 
 def tls(directory: Path, host: str) -> TLS:

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from rapid.agent.fleet import AgentProcess
-from rapid.bench.machine import Machine
+from rapid._tools.agent.fleet import AgentProcess
+from rapid._tools.bench.machine import Machine
 from rapid.cli import demo, main
 from rapid.cli.agreement import disagreements, summary
 from rapid.cli.demo import as_text

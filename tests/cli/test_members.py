@@ -7,15 +7,15 @@ import secrets
 import pytest
 
 import rapid
+from rapid._member.runtime import member_listing
+from rapid._member.transport import status_service
 from rapid.cli import main
 from rapid.overlay.member import METADATA_LIMIT, Endpoint, Member, NodeId
 from rapid.proto.values import MEMBERS_LIMIT
-from rapid.runtime import member_listing
-from rapid.transport import status_service
+from tests.member.transport.authority import CertificateAuthority
 from tests.support.internals import transport_of
 from tests.support.ports import free_port
 from tests.support.waiting import until
-from tests.transport.authority import CertificateAuthority
 
 from .test_status import ANY, LOCAL, members
 

@@ -14,13 +14,13 @@ from dataclasses import replace
 import pytest
 
 from rapid import Endpoint, LeaveTimeout, QuorumError, QuorumLost
-from rapid.agent.admin_access import AdminAccess
-from rapid.agent.reports import now
+from rapid._tools.agent.admin_access import AdminAccess
+from rapid._tools.agent.reports import now
 from rapid.cli import COMMANDS, main, remote
 from rapid.detection.alert import AlertReason
 from rapid.errors import StateError
-from tests.agent.stub import CLUSTER, Stub, at, member
 from tests.support.processes import run_command
+from tests.tools.agent.stub import CLUSTER, Stub, at, member
 
 DETECTOR = "Windowed(window=10, failures=4)"
 TALKING = ["members", "watch", "update", "leave", "why", "force-new-cluster"]

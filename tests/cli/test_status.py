@@ -1,4 +1,4 @@
-"""``rapid status`` over real connections. tests/agent/test_diagnosis.py has what it finds."""
+"""``rapid status`` over real connections. tests/tools/agent/test_diagnosis.py has what it finds."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ import pytest
 
 import rapid
 from rapid import Cluster, Settings
+from rapid._base.grpc_import import grpc
+from rapid._member.runtime import member_report
+from rapid._member.transport.status_service import BURST, RATE, STATUS_METHOD
 from rapid.cli import main
 from rapid.discovery import directory
-from rapid.grpc_import import grpc
-from rapid.runtime import member_report
-from rapid.transport.status_service import BURST, RATE, STATUS_METHOD
 from tests.support.internals import transport_of
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -136,7 +136,7 @@ async def test_a_member_answers_before_it_joins_and_while_its_loop_is_blocked(ca
 async def test_an_older_release_gets_a_row_and_is_no_problem(status, monkeypatch):
     async with members(2) as (a, b):
         service = type(transport_of(b)).__module__ + "._Service.service"
-        serve = rapid.transport.transport._Service.service
+        serve = rapid._member.transport.transport._Service.service
 
         def serve_as_before(self, details):
             is_unknown = details.method == STATUS_METHOD and self._transport is transport_of(b)

@@ -9,20 +9,21 @@ import subprocess
 import sys
 from pathlib import Path
 
+from scripts.releases import COMMITS
+from scripts.uv import ROOT
+
 from . import behaviour, beside, first_release, mixed, rolling, upgrade
 from .environments import ENVIRONMENTS, versions_beside
-from .releases import COMMITS
-from .tool import ROOT
 
 PARTS = ("beside", "upgrade", "release", "rolling", "behaviour", "mixed", "tests")
 BRIEF = ("tests/proto",)
 BRIEF_WITH_OLDEST = (
     *BRIEF,
-    "tests/transport",
-    "tests/runtime/test_cluster.py",
-    "tests/runtime/test_loop_thread.py",
+    "tests/member/transport",
+    "tests/member/runtime/test_cluster.py",
+    "tests/member/runtime/test_loop_thread.py",
 )
-WHOLE = ("tests/proto", "tests/runtime", "tests/transport")
+WHOLE = ("tests/proto", "tests/member/runtime", "tests/member/transport")
 
 
 def hold_release(*, brief: bool) -> None:

@@ -8,9 +8,10 @@ import sys
 import tomllib
 from pathlib import Path
 
+from scripts.releases import COMMITS
+from scripts.uv import BUILD, unpack
+
 from . import ledger, pruning, rewording, roll_call
-from .releases import COMMITS
-from .tool import BUILD, unpack
 
 HERE = Path(__file__).parent
 LISTS = tomllib.loads((HERE / "behaviour.toml").read_text())

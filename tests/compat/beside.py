@@ -6,7 +6,7 @@ import re
 import sys
 from typing import NamedTuple
 
-from .tool import WHEELS, uv
+from scripts.uv import WHEELS, uv
 
 PACKAGES = (
     "opentelemetry-exporter-otlp-proto-grpc",

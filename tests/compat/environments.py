@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
-from .tool import BUILD, ROOT, WHEELS, uv
+from scripts.uv import BUILD, ROOT, WHEELS, uv
 
 UNASKED = "ignore:Type google._upb:DeprecationWarning"
 """What protobuf before 5.27 warns of while it is imported, from Python 3.12 on."""

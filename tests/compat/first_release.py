@@ -3,7 +3,8 @@
 import subprocess
 import sys
 
-from .releases import COMMITS
+from scripts.releases import COMMITS
+
 from .upgrade import build_old
 
 PROGRAM = """

@@ -9,8 +9,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from scripts.uv import ROOT
+
 from .environments import Environment
-from .tool import ROOT
 
 EACH = 2
 """Members of each environment."""

@@ -9,12 +9,12 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from tests.network import oracle, worker
-from tests.network.workers import Workers
+from scripts.releases import COMMITS
+from scripts.uv import BUILD, unpack
+from tests.real.network import oracle, worker
+from tests.real.network.workers import Workers
 
 from . import counting_oracle, counting_worker, serving_oracle
-from .releases import COMMITS
-from .tool import BUILD, unpack
 
 WITHIN = 90.0
 """Seconds to wait for each step."""

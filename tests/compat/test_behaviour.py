@@ -5,11 +5,11 @@ import runpy
 
 import pytest
 
-from tests.release import tag
+from scripts.release import tag
+from scripts.releases import COMMITS
+from scripts.uv import ROOT
 
 from . import behaviour, counting_oracle, pruning, rewording
-from .releases import COMMITS
-from .tool import ROOT
 
 LIBRARY = {
     "rapid/__init__.py": '__all__ = ["View"]',

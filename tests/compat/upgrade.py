@@ -6,9 +6,10 @@ import asyncio
 import sys
 from pathlib import Path
 
+from scripts.uv import BUILD, WHEELS, unpack, uv
+
 from .environments import Environment, done
 from .mixed import Running, agree, until
-from .tool import BUILD, WHEELS, unpack, uv
 
 LEVEL_1 = "b675c0219ea1"
 """The last commit that spoke level 1, without updates and members that do not vote."""

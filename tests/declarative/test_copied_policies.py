@@ -9,11 +9,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.docs.blocks import ROOT, blocks
+from tests.repo.docs.blocks import ROOT, blocks
 
 from .test_oracle import agrees
 
-SCHEMA, *POLICIES = [b.code for b in blocks(ROOT / "docs/placement.md") if b.language == "sql"]
+SCHEMA, *POLICIES = [b.code for b in blocks(ROOT / "docs/guides/placement.md") if b.language == "sql"]
 MEMBER, TENANT = st.sampled_from(["m0", "m1", "m2"]), st.sampled_from("tu")
 Rows = list[tuple[object, ...]]
 MEMBERS: st.SearchStrategy[Rows] = st.lists(

@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from rapid import SettingsError, StateError
-from rapid.agent.placement_file import PlacementFile
+from rapid._tools.agent.placement_file import PlacementFile
 from rapid.declarative import DataError, Infeasible, Model, Placed, Placement, PolicyError, placed
 
 from .policies import CAPACITY, SCHEMA, Tables

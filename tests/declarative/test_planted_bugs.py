@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.docs.blocks import ROOT
+from tests.repo.docs.blocks import ROOT
 from tests.support.processes import run_command
 
 SEARCH = """

@@ -29,7 +29,8 @@ def configuration(size: int) -> Configuration:
 class Oracle:
     """The rules of the cut detector, one after the other, from all alerts at once.
 
-    Written from the paper's section 4.2 and from docs/design.md, "Detection", and not from the code.
+    Written from the paper's section 4.2 and from docs/internals/design.md, "Detection", and not from the
+    code.
     """
 
     def __init__(self, view: Configuration, alerts: list[Alert], h: int, low: int) -> None:

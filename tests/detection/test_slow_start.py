@@ -7,9 +7,9 @@ from unittest.mock import patch
 import pytest
 
 from rapid.detection import slow_start
-from tests.availability import tree
-from tests.availability.membership import form
 from tests.detection.monitor_harness import Bench, at
+from tests.virtual.availability import tree
+from tests.virtual.availability.membership import form
 
 
 def start(joined=2000, rtt=0.001, **options):

@@ -55,7 +55,7 @@ def test_using_the_library_loads_no_integration_and_no_extra() -> None:
         "before = set(sys.modules)\n"  # a .pth file of the environment may have loaded anything
         "import rapid\n"
         "for name in rapid.__all__: getattr(rapid, name)\n"
-        "import rapid.runtime.member_run\n"
+        "import rapid._member.runtime.member_run\n"
         f"unwanted = {(*EXTRAS, 'rapid.integrations', 'rapid.declarative')!r}\n"
         "print(*sorted(set(unwanted) & (set(sys.modules) - before)))\n"
     )
@@ -77,8 +77,8 @@ def test_an_integration_imports_what_its_extra_has(module: str) -> None:
 
 def test_the_library_does_not_know_its_integrations() -> None:
     # programs may use them: the agent with its application for other members, the commands
-    others = ("integrations", "declarative", "agent", "admin.py", "cli", "__pycache__")
-    layers = [p for p in PACKAGE.iterdir() if p.name not in others]
+    others = ("integrations", "declarative", "_tools", "admin.py", "cli", "__pycache__")
+    layers = [p for p in PACKAGE.iterdir() if p.name not in others] + [PACKAGE / "_tools/bench"]
     files = [file for layer in layers for file in ([layer] if layer.is_file() else layer.rglob("*.py"))]
     sources = [file for file in files if file.suffix == ".py"]
     assert len(sources) > 40

@@ -14,10 +14,10 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 import rapid
 from rapid import Cluster
-from rapid.counters import COUNTERS
+from rapid._base.counters import COUNTERS
 from rapid.integrations.opentelemetry import Instrumentation
 from rapid.testing import VirtualNetwork, virtual
-from tests.docs.programs import defined_by
+from tests.repo.docs.programs import defined_by
 from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, QUICK, cluster_of, until_agreed

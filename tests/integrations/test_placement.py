@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from rapid import Cluster, Endpoint, FencingToken, Member, NodeId, View
-from tests.docs.programs import defined_by
+from tests.repo.docs.programs import defined_by
 from tests.support.processes import started_on_loop
 from tests.support.waiting import until
 

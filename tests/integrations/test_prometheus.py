@@ -10,11 +10,11 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import rapid
 from rapid import Cluster, blocking
-from rapid.counters import COUNTERS
+from rapid._base.counters import COUNTERS
 from rapid.integrations.prometheus import ClusterCollector
 from rapid.testing import VirtualNetwork, virtual
 from rapid.views.status import MemberState
-from tests.docs.programs import defined_by
+from tests.repo.docs.programs import defined_by
 from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, QUICK, cluster_of, until_agreed

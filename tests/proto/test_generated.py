@@ -9,8 +9,7 @@ import pytest
 
 from rapid.proto import rapid_pb2
 from rapid.proto.descriptor import FILE
-
-from .generate import ROOT, compiled, generated
+from scripts.proto import ROOT, compiled, generated
 
 TYPES = ROOT / "rapid" / "proto" / "rapid_pb2.pyi"
 

@@ -8,7 +8,7 @@ from rapid.protocol.founding_rules import ClusterFacts, ProcessFacts, Rule, deci
 
 
 def test_the_manual_has_the_same_rows_and_results():
-    page = (Path(__file__).parents[2] / "docs" / "ownership.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[2] / "docs/internals/ownership.md").read_text(encoding="utf-8")
     section = page.split("### Who founds a cluster")[1].split("\n#")[0]
     rows = re.findall(r"^\| \*\*(.+?)\*\* \|.*\| (\w+)[^|]*\|$", section, re.MULTILINE)
     found = [(name.upper().replace(" ", "_"), result == "founds") for name, result in rows]

@@ -11,9 +11,9 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 import rapid
 from rapid import cli, simulation
-from rapid.agent.sources import configured
-from rapid.counters import COUNTERS
-from rapid.deprecated import counters, names
+from rapid._base.counters import COUNTERS
+from rapid._deprecated import counters, names
+from rapid._tools.agent.sources import configured
 from rapid.integrations import fastapi, health, prometheus
 from rapid.integrations.opentelemetry import Instrumentation
 from tests.support.processes import run_python
@@ -191,7 +191,7 @@ def test_a_world_has_its_old_attributes():
 
 
 def test_a_current_program_loads_neither_the_counters_nor_a_warning():
-    program = "import rapid, sys; rapid.Settings.local(); print('rapid.deprecated.counters' in sys.modules)"
+    program = "import rapid, sys; rapid.Settings.local(); print('rapid._deprecated.counters' in sys.modules)"
     assert run_python("-W", "error", "-c", program).stdout == "False\n"
 
 

@@ -39,7 +39,7 @@ sys.exit(main())
 PAGE = """
 import asyncio, rapid
 from types import SimpleNamespace
-from rapid.agent.admin import Admin
+from rapid._tools.agent.admin import Admin
 admin = Admin(rapid.Cluster("127.0.0.1:0"), SimpleNamespace(workers=None), None, None)
 answer = asyncio.run(admin.page(None))
 print(answer.status_code, answer.body.decode())

@@ -103,7 +103,7 @@ async def test_values_convert_to_json_while_blocks_run_and_values_are_stored():
 def test_each_module_that_has_moved_is_found_at_its_former_path():
     program = (
         "import importlib, rapid\n"
-        "for former, present in rapid.deprecated.moved.MODULES.items():\n"
+        "for former, present in rapid._deprecated.moved.MODULES.items():\n"
         "    old, new = vars(importlib.import_module(former)), vars(importlib.import_module(present))\n"
         "    assert all(old[name] is new[name] for name in new if name[0] != '_' and name in old), former\n"
         "from rapid.studies.costs import Meter\n"

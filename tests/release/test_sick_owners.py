@@ -8,9 +8,9 @@ import sys
 import pytest
 
 import rapid
+from scripts.releases import COMMITS
+from scripts.uv import unpack
 from tests.compat import owners
-from tests.compat.releases import COMMITS
-from tests.compat.tool import unpack
 
 
 @pytest.mark.verify

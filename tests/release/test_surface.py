@@ -14,8 +14,9 @@ from unittest.mock import patch
 import pytest
 
 import rapid
-from rapid import cli, counters
-from rapid.agent import agent_config
+from rapid import cli
+from rapid._base import counters
+from rapid._tools.agent import agent_config
 from rapid.integrations import fastapi, prometheus
 from tests.support.requirements import require
 

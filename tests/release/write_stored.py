@@ -265,15 +265,16 @@ async def write_evidence(folder):
 def write_results(folder):
     """Run the smallest benchmark, and keep its file and the text of its report."""
     file, root = folder / "results.sqlite", Path(rapid.__file__).parents[1]
+    harness = next(filter(Path.is_dir, (root / "rapid/_tools/bench", root / "rapid/bench")))
     bench = [sys.executable, "-m", "rapid", "bench"]
     sessions = ["run bootstrap crash --nodes 4 --runs 1 --peers rapid --settle 0.2 --window 1"]
-    if (root / "rapid" / "bench" / "layout.py").exists():
+    if (harness / "layout.py").exists():
         layout = "--members-per-process 2 --slow 2 --kill 2"
         sessions.append(f"run crash --nodes 7 --runs 1 --peers rapid-embedded --settle 1 --window 1 {layout}")
-    if (root / "rapid" / "bench" / "sweep.py").exists():
+    if (harness / "sweep.py").exists():
         sweep = "--vary gossip_interval=20ms,80ms --limit 90"
         sessions.append(f"run bootstrap --nodes 3 --runs 1 --peers rapid-embedded --settle 0.2 {sweep}")
-    if "seed_offset" in (root / "rapid" / "bench" / "store.py").read_text():
+    if "seed_offset" in (harness / "store.py").read_text():
         sessions.append("run bootstrap --nodes 4 --runs 1 --peers rapid --settle 0.2")  # gets the next seed
     for number, options in enumerate(sessions, 1):
         subprocess.run([*bench, *options.split(), "--db", file], cwd=root, check=True)

@@ -1,4 +1,6 @@
-"""Planted bugs of leases: each breaks one rule of docs/ownership.md, in every process, until it is undone."""
+"""Planted bugs of leases: each breaks one rule of docs/internals/ownership.md, in every process, until it is
+undone.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each rule of docs/ownership.md, broken by a planted bug, which a test or a random world finds."""
+"""Each rule of docs/internals/ownership.md, broken by a planted bug, which a test or a random world finds."""
 
 from __future__ import annotations
 

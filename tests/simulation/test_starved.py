@@ -4,7 +4,7 @@ import pytest
 
 from rapid.protocol.outputs import QuorumLost
 from rapid.simulation import Processors, World
-from tests.availability.grid import STORIES
+from tests.virtual.availability.grid import STORIES
 
 
 def starved(size, voters, load, connections=None):

@@ -27,10 +27,15 @@ UNCOVERED = pytest.StashKey()
 STALE = pytest.StashKey()
 """The handwritten lines of the list that name nothing among the cases of this run."""
 
-ALWAYS = ("tests/test_architecture.py", "tests/test_counters.py")
+ALWAYS = ("tests/test_architecture.py", "tests/base/test_counters.py")
 """Slow, but almost any change can break them."""
 CORE = ("tests/overlay/", "tests/detection/", "tests/consensus/", "tests/protocol/", "tests/simulation/")
-WORLDS = ("tests/worlds/", "tests/lifecycles/", "tests/locking/test_rules.py", "tests/locking/test_worlds.py")
+WORLDS = (
+    "tests/virtual/worlds/",
+    "tests/virtual/lifecycles/",
+    "tests/features/locking/test_rules.py",
+    "tests/features/locking/test_worlds.py",
+)
 
 FAST = 0.12
 """A case that takes fewer seconds always stays in ``make test``."""

@@ -5,7 +5,7 @@ from importlib.util import find_spec
 
 import pytest
 
-from rapid.system import name_system
+from rapid._base.system import name_system
 
 WHEELS_END = {"ortools": (3, 15), "grpc_tools": (3, 15)}
 """The first Python for which ``pyproject.toml`` leaves out a package. Elsewhere its absence is a failure."""

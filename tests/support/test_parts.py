@@ -37,7 +37,14 @@ def test_the_narrowest_line_of_a_section_decides():
 def test_a_lost_folder_file_test_or_case_is_stale():
     here = "tests/support/test_parts.py"
     lost = ["tests/gone", "tests/gone.py::a", f"{here}::gone", f"{here}::a[gone]"]
-    listed = [*lost, "tests/docs", here, f"{here}::a", f"{here}::a[1]", "tests/test_log.py::not_collected"]
+    listed = [
+        *lost,
+        "tests/repo/docs",
+        here,
+        f"{here}::a",
+        f"{here}::a[1]",
+        "tests/base/test_log.py::not_collected",
+    ]
     assert parts.find_stale(listed, [f"{here}::a[1]"]) == lost
 
 
@@ -45,7 +52,7 @@ def test_the_parts_together_run_each_test_once():
     def collect(*options):
         paths = (
             "tests/consensus/test_reduction.py",
-            "tests/release/test_make.py",
+            "tests/repo/release/test_make.py",
             "tests/compat/test_ledger.py",
         )
         done = run_python("-m", "pytest", "--collect-only", "--quiet", *options, *paths, cwd=ROOT)

@@ -14,12 +14,12 @@ import pytest
 
 import rapid
 import rapid.blocking
+from rapid._member.transport.transport import virtual_hosts
 from rapid.testing import Network
-from rapid.transport.transport import virtual_hosts
-from tests.transport.authority import CertificateAuthority
+from tests.member.transport.authority import CertificateAuthority
 
 
-@pytest.mark.verify  # docs/testing.md has a shorter one
+@pytest.mark.verify  # docs/guides/testing.md has a shorter one
 async def test_shards_move_to_the_majority_and_back_without_overlap(
     rapid_network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

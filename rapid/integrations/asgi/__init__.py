@@ -11,8 +11,13 @@ from typing import Any, TypedDict, Unpack
 from urllib.parse import quote, unquote
 
 import rapid
-from rapid.arguments import require_bool, require_whole
-from rapid.callables import require_function, seems_async
+from rapid._base.arguments import require_bool, require_whole
+from rapid._base.callables import require_function, seems_async
+from rapid._base.log import log
+from rapid._features.work.assignment import fingerprint
+from rapid._features.work.shards import shards
+from rapid._member.runtime.services import services_of
+from rapid._member.runtime.services.environment import environment
 from rapid.durations import Duration, require_seconds
 from rapid.errors import (
     HandlerError,
@@ -58,12 +63,7 @@ from rapid.integrations.asgi.owner import (
 from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Client, download, relay
 from rapid.integrations.asgi.tracing import Trace, find_route
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
-from rapid.log import log
 from rapid.overlay.member import LEVEL_0_3
-from rapid.runtime.services import services_of
-from rapid.runtime.services.environment import environment
-from rapid.work.assignment import fingerprint
-from rapid.work.shards import shards
 
 __all__ = ["ShardMiddleware", "accepts_events"]
 

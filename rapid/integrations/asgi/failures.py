@@ -8,10 +8,10 @@ import sys
 from math import inf
 from typing import Protocol
 
+from rapid._base.log import LOGGER, log
 from rapid.integrations.asgi.host import Host
 from rapid.integrations.asgi.messages import Application, Message, Receive, Scope, Send, respond
 from rapid.integrations.asgi.tracing import Trace, continue_trace
-from rapid.log import LOGGER, log
 
 _SERVER_LOGGERS = ("uvicorn.error", "hypercorn.error")
 _CONSOLE = "console"

@@ -12,8 +12,8 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from rapid._base.log import log
 from rapid.integrations.asgi.messages import Application, Message, Receive, Scope, Send
-from rapid.log import log
 
 TELEMETRY = "fastapi.telemetry"
 """The key under which FastAPI keeps a request's telemetry. A mounted application begins none beside it."""

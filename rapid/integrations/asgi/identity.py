@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Any
 
 import rapid
+from rapid._member.runtime.services import services_of
+from rapid._member.runtime.services.environment import environment
 from rapid.errors import SettingsError
-from rapid.runtime.services import services_of
-from rapid.runtime.services.environment import environment
 
 _ATTEMPTS, _LONGEST_PAUSE = 4, 0.3
 """Two applications that start at once may each see the other, and both step back."""

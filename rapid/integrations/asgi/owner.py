@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import rapid
+from rapid._features.work.guard import create_guarded_task
+from rapid._member.runtime.services import services_of
 from rapid.errors import LeaseLost, NotExecuted, WireError
 from rapid.integrations.asgi.failures import report, serve_forwarded
 from rapid.integrations.asgi.host import Host
@@ -28,8 +30,6 @@ from rapid.integrations.asgi.responses import Recorder
 from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Remote
 from rapid.integrations.asgi.tracing import Trace
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
-from rapid.runtime.services import services_of
-from rapid.work.guard import create_guarded_task
 
 CLUSTER = "rapid_cluster"
 """The key of the member in the lifespan's state."""

@@ -16,9 +16,9 @@ from importlib import import_module
 from traceback import walk_tb
 from typing import Any
 
+from rapid._base.isolation import find_sentry
 from rapid.integrations.asgi.host import TELEMETRY, Host
 from rapid.integrations.asgi.messages import Application, Receive, Scope, Send
-from rapid.isolation import find_sentry
 
 _SENTRY, _OPENTELEMETRY = "sentry", "opentelemetry"
 _SENTRY_ASGI = "sentry_sdk.integrations.asgi"

@@ -24,7 +24,7 @@ from rapid.errors import CallError, NotExecuted, Overloaded, ServiceAbsent, Wire
 from rapid.overlay.member import Endpoint, Member
 
 if TYPE_CHECKING:
-    from rapid.runtime.services import Services
+    from rapid._member.runtime.services import Services
 
 WINDOW = 256 * 1024
 """Bytes that a tunnel may send ahead of its reader. One larger message passes alone."""

@@ -1,4 +1,6 @@
-"""Admits a crowd of joiners in one view, with the work shared among seeds and joiners (docs/design.md)."""
+"""Admits a crowd of joiners in one view, with the work shared among seeds and joiners
+(docs/internals/design.md).
+"""
 
 from __future__ import annotations
 

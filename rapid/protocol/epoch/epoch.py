@@ -185,7 +185,7 @@ class Epoch:
 
     @property
     def grants_leases(self) -> bool:
-        """Whether this member votes, and has not voted for a change yet (docs/ownership.md)."""
+        """Whether this member votes, and has not voted for a change yet (docs/internals/ownership.md)."""
         return self.votes and self.agreement.instance.voted[0] == NO_RANK and self.decided is None
 
     @property

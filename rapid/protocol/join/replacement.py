@@ -1,4 +1,6 @@
-"""The rounds in which a survivor asks the seeds, after its cluster has ended (docs/ownership.md)."""
+"""The rounds in which a survivor asks the seeds, after its cluster has ended
+(docs/internals/ownership.md).
+"""
 
 from __future__ import annotations
 

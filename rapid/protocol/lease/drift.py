@@ -1,4 +1,4 @@
-"""Converts durations between clocks that run at different rates (docs/ownership.md)."""
+"""Converts durations between clocks that run at different rates (docs/internals/ownership.md)."""
 
 from __future__ import annotations
 

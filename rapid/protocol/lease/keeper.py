@@ -1,4 +1,4 @@
-"""The keeper of leases: one voter asks the others on behalf of all members (docs/ownership.md)."""
+"""The keeper of leases: one voter asks the others on behalf of all members (docs/internals/ownership.md)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """This process's lease on its views, and the versions that its application has released
-(docs/ownership.md)."""
+(docs/internals/ownership.md)."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Recovery: how clusters are founded, find and rank each other, and become one (docs/design.md)."""
+"""Recovery: how clusters are founded, find and rank each other, and become one (docs/internals/design.md)."""

@@ -1,4 +1,6 @@
-"""Absences: times in which this cluster did not keep other clusters from working (docs/ownership.md)."""
+"""Absences: times in which this cluster did not keep other clusters from working
+(docs/internals/ownership.md).
+"""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ SERIALS_AHEAD = 1 << 32
 
 
 def embargo_time(settings: Settings) -> float:
-    """Return the seconds of an embargo (docs/ownership.md).
+    """Return the seconds of an embargo (docs/internals/ownership.md).
 
     Members look their seeds up within two probe intervals. The lookup, a probe and its repetition then take
     three probe timeouts. And a cluster that has just learned of its lower rank works for one more lease.

@@ -1,4 +1,6 @@
-"""The rule **Gather**: a new cluster waits for enough seeds before its first lease (docs/ownership.md)."""
+"""The rule **Gather**: a new cluster waits for enough seeds before its first lease
+(docs/internals/ownership.md).
+"""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ def wait_for_lag(lag: float, settings: Settings) -> float:
 
 
 class Listing:
-    """Remembers the answers of the last ``wait`` seconds, for four rules of docs/ownership.md.
+    """Remembers the answers of the last ``wait`` seconds, for four rules of docs/internals/ownership.md.
 
     **Listed**, **Steady** and **Unchanged** say how long this member may rely on its own listing. **Dropped**
     says when its answers are evidence against others. ``addresses`` is the latest answer that lists it.

@@ -1,4 +1,6 @@
-"""Finds a cluster of the same name among processes that the witness does not list (docs/ownership.md)."""
+"""Finds a cluster of the same name among processes that the witness does not list
+(docs/internals/ownership.md).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The platform as witness: its list of replicas says who may work, and who has ended (docs/ownership.md)."""
+"""The platform as witness: its list of replicas says who may work, and who has ended
+(docs/internals/ownership.md).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Checks the invariants of the protocol against the messages and views of all members of a world.
 
 Quorum sizes are computed here independently of the protocol's code, so that a bug there is found.
-``docs/verification.md`` lists the invariants by number.
+``docs/internals/verification.md`` lists the invariants by number.
 """
 
 from __future__ import annotations

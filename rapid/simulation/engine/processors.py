@@ -69,8 +69,8 @@ class Processors:
     def measured(cls, *, cores: int = 1, members: int | None = None) -> Processors:
         """Return the costs that ``rapid bench calibrate`` fitted to real members.
 
-        They come from 50, 100 and 200 processes on two cores of an AMD EPYC (docs/performance.md). Members
-        with a core of their own need less, because nobody else uses its caches.
+        They come from 50, 100 and 200 processes on two cores of an AMD EPYC (docs/internals/performance.md).
+        Members with a core of their own need less, because nobody else uses its caches.
         """
         return cls(
             received=0.21e-3,

@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Iterator
 from typing import NoReturn
 
-from rapid import deprecated
+from rapid import _deprecated as deprecated
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.protocol.messages import Cuts, Decided, GossipBatch, JoinReply, Probe, ProbeAck, Snapshot

@@ -1,7 +1,7 @@
 """Holds items for as long as the lease protocol allows, and checks that none has two holders at once.
 
-This tests the protocol's leases (docs/ownership.md). Shards, hand-offs, calls and schedules are not imitated:
-their real code runs in :mod:`rapid.testing`.
+This tests the protocol's leases (docs/internals/ownership.md). Shards, hand-offs, calls and schedules are not
+imitated: their real code runs in :mod:`rapid.testing`.
 """
 
 from __future__ import annotations

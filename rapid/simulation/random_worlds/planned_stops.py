@@ -14,7 +14,7 @@ from rapid.simulation.random_worlds.one_faulty import draw_addresses
 from rapid.simulation.world import World
 
 LONGEST_LEAVE = 20.0
-"""Seconds that a leave may take (docs/applications.md)."""
+"""Seconds that a leave may take (docs/guides/applications.md)."""
 PLANNED_STOPS = {"stops at once": 0.0, "stops in quick succession": 2.0, "stops one by one": 10.0}
 """The seconds over which the stops are spread."""
 

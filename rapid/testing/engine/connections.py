@@ -9,9 +9,9 @@ from functools import partial
 from math import inf, sqrt
 from typing import TYPE_CHECKING, Any
 
-from rapid.grpc_import import grpc
+from rapid._base.grpc_import import grpc
+from rapid._member.transport.grpc_options import Options
 from rapid.testing.streams import BROKEN, EOF, Server, Stream
-from rapid.transport.grpc_options import Options
 
 if TYPE_CHECKING:
     from rapid.testing.engine.wires import VirtualHost

@@ -11,8 +11,8 @@ from contextlib import ExitStack, contextmanager
 from functools import cache
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from rapid._member.runtime.services.environment import environment
 from rapid.errors import StateError
-from rapid.runtime.services.environment import environment
 
 if TYPE_CHECKING:
     from rapid.testing.engine.scheduler import Scheduler
@@ -33,9 +33,9 @@ _INLINE = "pass inline_threads=True to call the function on the event loop"
 _THREADS = {
     "rapid.testing.engine.inline": ("a call within an inline function", "make the function async"),
     "rapid.blocking": ("rapid.blocking", "use rapid.Cluster and its async contexts"),
-    "rapid.work.on_thread": ("a non-async callback", "make it async"),
+    "rapid._features.work.on_thread": ("a non-async callback", "make it async"),
     "rapid.discovery": ("this seed provider", "give a list of addresses, or an async function"),
-    "rapid.transport.resolver": ("a host name", "use the addresses of network.address()"),
+    "rapid._member.transport.resolver": ("a host name", "use the addresses of network.address()"),
     "rapid.declarative": ("rapid.declarative", "use rapid.shards in its place"),
     "starlette.": ("an endpoint, dependency or handler without async", f"write it with async def, {_INLINE}"),
     "anyio.to_thread": ("anyio.to_thread.run_sync()", _INLINE),

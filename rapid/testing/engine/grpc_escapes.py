@@ -12,9 +12,9 @@ from functools import cache
 from pkgutil import resolve_name
 from typing import Any
 
-from rapid.grpc_import import grpc
-from rapid.log import log
-from rapid.runtime.services.environment import environment
+from rapid._base.grpc_import import grpc
+from rapid._base.log import log
+from rapid._member.runtime.services.environment import environment
 from rapid.testing.engine.escapes import refuse, replaced
 
 # the classes, because programs import functions such as insecure_channel() by name

@@ -13,8 +13,8 @@ from contextlib import contextmanager, nullcontext
 from contextvars import copy_context
 from typing import Any, TypeVar
 
+from rapid._base.log import log
 from rapid.errors import SettingsError, StateError, WaitTimeout
-from rapid.log import log
 from rapid.testing.engine.clocks import patching_time
 from rapid.testing.engine.escapes import refusing_escapes
 from rapid.testing.engine.grpc_escapes import refusing_grpc

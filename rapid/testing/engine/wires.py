@@ -10,13 +10,13 @@ from math import inf
 from random import Random
 from typing import Any, Protocol
 
+from rapid._member.transport.grpc_options import Options
+from rapid._member.transport.transport import virtual_hosts
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.testing.engine.process import Machine, Process
 from rapid.testing.engine.scheduler import Scheduler
 from rapid.testing.streams import Server
-from rapid.transport.grpc_options import Options
-from rapid.transport.transport import virtual_hosts
 
 LATENCY = (0.0002, 0.001)
 """The least and the most seconds that a frame travels, as within a data centre."""

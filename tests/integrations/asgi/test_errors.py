@@ -1,6 +1,6 @@
 """A sharded request has its own context and trace, and its exception is reported once.
 
-tests/neighbours checks the same with Sentry, and with OpenTelemetry's instrumentation of FastAPI.
+tests/real/neighbours checks the same with Sentry, and with OpenTelemetry's instrumentation of FastAPI.
 """
 
 import asyncio
@@ -25,12 +25,12 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from starlette.background import BackgroundTask
 from starlette.routing import Mount, Route
 
+from rapid._base.log import log
 from rapid.errors import WireError
 from rapid.integrations.asgi import accepts_events
 from rapid.integrations.asgi.failures import report
 from rapid.integrations.asgi.messages import decode_request, encode_request
 from rapid.integrations.asgi.tracing import find_route
-from rapid.log import log
 from rapid.testing import virtual
 
 from .test_asgi import Connection, replicas

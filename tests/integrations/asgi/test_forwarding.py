@@ -16,11 +16,11 @@ from starlette.background import BackgroundTask
 from starlette.routing import Mount, Route
 
 import rapid
+from rapid._features.work.assignment import fingerprint
+from rapid._member.runtime.services import services_of
 from rapid.integrations.asgi import ShardMiddleware, accepts_events
 from rapid.integrations.asgi.tunnels import WINDOW
-from rapid.runtime.services import services_of
 from rapid.testing import virtual
-from rapid.work.assignment import fingerprint
 
 from .test_asgi import Connection, replicas
 

@@ -4,7 +4,7 @@ from statistics import median
 
 import pytest
 
-from tests.availability.grid import STORIES
+from tests.virtual.availability.grid import STORIES
 
 
 @pytest.mark.parametrize(

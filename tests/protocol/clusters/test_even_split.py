@@ -4,8 +4,8 @@ import pytest
 
 from rapid.protocol.epoch.pre_vote import PreVote
 from rapid.protocol.messages import Probe
-from tests.availability.grid import interrupt, lose_quorum, split_briefly, split_evenly
-from tests.availability.membership import count_evictions, form
+from tests.virtual.availability.grid import interrupt, lose_quorum, split_briefly, split_evenly
+from tests.virtual.availability.membership import count_evictions, form
 
 LONG = pytest.mark.verify
 OVERLOOKED = 45, 162, 241, 259, 263, 269

@@ -13,8 +13,8 @@ from rapid.protocol.epoch.alert_batch import SERIES
 from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.scenarios import stable_cluster
-from tests.availability.membership import form
 from tests.simulation.scenarios import version
+from tests.virtual.availability.membership import form
 
 LAN = Settings.lan()
 

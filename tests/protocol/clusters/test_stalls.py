@@ -1,12 +1,12 @@
-"""The rows about long calls in the first table of docs/busy.md."""
+"""The rows about long calls in the first table of docs/operations/busy.md."""
 
 from functools import partial
 
 import pytest
 
 from rapid import Settings
-from tests.availability.grid import Leases
-from tests.availability.membership import count_evictions, form
+from tests.virtual.availability.grid import Leases
+from tests.virtual.availability.membership import count_evictions, form
 
 
 def stall(seed, size, busy, longest, *, repeats=True, **settings):

@@ -5,15 +5,15 @@ from random import Random
 
 import pytest
 
+from rapid._member.runtime.journal import Journal
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_6, Endpoint, Member, NodeId
 from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.epoch.epoch import Epoch
-from rapid.runtime.journal import Journal
-from tests.availability.membership import form
-from tests.availability.realism import deliver_in_pieces
 from tests.protocol.epoch.test_convergecast import ALL_RINGS, ROOT, VIEW, Proband, down
+from tests.virtual.availability.membership import form
+from tests.virtual.availability.realism import deliver_in_pieces
 
 JOINERS = [Member(Endpoint("joiner", port), NodeId.draw(Random(1000 + port))) for port in range(CROWD + 1)]
 OLDER = Member(VIEW.endpoints[-1], NodeId.draw(Random(0), LEVEL_0_6))

@@ -14,7 +14,6 @@ from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.epoch import convergecast, inquiry
 from rapid.protocol.epoch.convergecast import find_parent
 from rapid.protocol.outputs import Flooded
-from tests.availability import tree
 from tests.detection.monitor_harness import queue_up
 from tests.protocol.epoch.test_convergecast import (
     ALL_RINGS,
@@ -26,6 +25,7 @@ from tests.protocol.epoch.test_convergecast import (
     leaving,
     removal,
 )
+from tests.virtual.availability import tree
 
 
 def refused(endpoint, rings=1):

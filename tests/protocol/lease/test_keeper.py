@@ -1,4 +1,4 @@
-"""Whom the keeper of leases asks, and what it answers (docs/ownership.md)."""
+"""Whom the keeper of leases asks, and what it answers (docs/internals/ownership.md)."""
 
 from __future__ import annotations
 

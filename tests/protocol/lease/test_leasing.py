@@ -1,4 +1,4 @@
-"""Leases on views, between nodes in virtual time (docs/ownership.md)."""
+"""Leases on views, between nodes in virtual time (docs/internals/ownership.md)."""
 
 from __future__ import annotations
 

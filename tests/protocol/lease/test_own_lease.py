@@ -1,4 +1,4 @@
-"""When a member asks for its lease, and whom (docs/ownership.md)."""
+"""When a member asks for its lease, and whom (docs/internals/ownership.md)."""
 
 from __future__ import annotations
 

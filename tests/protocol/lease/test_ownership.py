@@ -1,4 +1,4 @@
-"""The rules "count", "continue" and "begin" of docs/ownership.md, for the items of one member."""
+"""The rules "count", "continue" and "begin" of docs/internals/ownership.md, for the items of one member."""
 
 from __future__ import annotations
 

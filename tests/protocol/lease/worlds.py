@@ -1,6 +1,6 @@
 """Random worlds that count the interruptions of healthy owners.
 
-``python -m tests.worlds leases`` runs a range of seeds.
+``python -m tests.virtual.worlds leases`` runs a range of seeds.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The rules Listed and Dropped of docs/ownership.md, for a wait of 10 s and a drift of a tenth."""
+"""The rules Listed and Dropped of docs/internals/ownership.md, for a wait of 10 s and a drift of a tenth."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""One member and its witness: the rules Census, Vouch, Revoke and End of docs/ownership.md."""
+"""One member and its witness: the rules Census, Vouch, Revoke and End of docs/internals/ownership.md."""
 
 from random import Random
 

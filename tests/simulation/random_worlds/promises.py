@@ -1,6 +1,6 @@
 """What the tests require of every random world that has no planted bug."""
 
-from rapid.counters import COUNTERS
+from rapid._base.counters import COUNTERS
 
 
 def assert_promises(random_world):
@@ -10,4 +10,4 @@ def assert_promises(random_world):
     processes = [process for host in random_world.world.hosts for process in host.processes]
     counted = {name for process in processes for name in process.node.stats}
     assert counted
-    assert counted <= COUNTERS.keys(), f"add to rapid/counters.py: {counted - COUNTERS.keys()}"
+    assert counted <= COUNTERS.keys(), f"add to rapid/_base/counters.py: {counted - COUNTERS.keys()}"

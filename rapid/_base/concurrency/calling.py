@@ -1,0 +1,79 @@
+"""Calls the application's functions: callbacks, handlers, checks and providers.
+
+A function can cancel the task that runs it, and before Python 3.13 a failed ``TaskGroup`` leaves that task
+marked as cancelled. So neither a ``CancelledError`` nor ``cancelling()`` of such a task means that the
+library should stop. A caller asks its own state instead, or a task on which no such function runs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from inspect import isawaitable
+from typing import Any
+
+from rapid._base.concurrency.tasks import create_held_task
+
+Outcome = tuple[Any, BaseException | None]
+"""The result of a call and None, or None and its exception."""
+Spawn = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
+"""Creates a task, and holds it until it is done."""
+
+
+async def attempt(
+    function: Callable[..., object], *arguments: object, is_awaited: Callable[[object], bool] = isawaitable
+) -> Outcome:
+    """Call a function on the present task, and await its result if it is awaitable. This never raises."""
+    try:
+        result: Any = function(*arguments)
+        if result is not None and is_awaited(result):
+            result = await result
+    except BaseException as error:  # a caller whose coroutine is closed gets a GeneratorExit of its own
+        return None, error
+    return result, None
+
+
+async def attempt_apart(function: Callable[..., object], *arguments: object) -> Outcome:
+    """As :func:`attempt`, on a new task. A cancelled caller cancels the call, awaits it, and raises."""
+    outcome: Outcome = None, asyncio.CancelledError()
+
+    async def call() -> None:
+        nonlocal outcome  # a pending cancellation would discard the task's result
+        outcome = await attempt(function, *arguments)
+
+    task, cancellation = create_held_task(call()), None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:
+            cancellation = error
+            task.cancel()
+    if cancellation is not None:
+        raise cancellation
+    return outcome
+
+
+class Worker:
+    """Keeps a series of calls going: however its task ends, another follows while ``is_due()`` holds.
+
+    ``work`` makes the calls, and keeps its position outside its task. It returns as soon as a call may have
+    left something on that task, such as a cancellation.
+    """
+
+    def __init__(
+        self, work: Callable[[], Coroutine[Any, Any, None]], is_due: Callable[[], bool], spawn: Spawn
+    ) -> None:
+        self.task: asyncio.Task[None] | None = None
+        self._work, self._is_due, self._spawn = work, is_due, spawn
+        self._is_busy = False
+
+    def wake(self) -> None:
+        """Start a task, if calls are due and none is making them."""
+        if not self._is_busy and self._is_due():
+            self._is_busy = True  # first, because an eager task may wake this again
+            self.task = self._spawn(self._work())
+            self.task.add_done_callback(self._replace)
+
+    def _replace(self, ended: asyncio.Task[None]) -> None:
+        self.task, self._is_busy = None, False
+        self.wake()

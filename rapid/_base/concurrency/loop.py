@@ -1,0 +1,59 @@
+"""The class of the library's event loops. :func:`.threads.create_loop` creates them."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from functools import partial
+from selectors import BaseSelector
+from typing import Any
+
+from rapid._base.concurrency import green
+from rapid._base.concurrency.originals import monotonic, selectors
+
+CallOnThread = Callable[[Callable[[], Any], str], Future[Any]]
+
+
+class Loop(asyncio.SelectorEventLoop):
+    """An event loop that takes no clock, selector or policy from the application."""
+
+    def __init__(self, call_on_thread: CallOnThread, selector: BaseSelector | None = None) -> None:
+        self._call_on_thread = call_on_thread
+        super().__init__(selector or selectors.DefaultSelector())
+
+    def time(self) -> float:
+        return monotonic()
+
+    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]  # its arguments are not checked
+        if executor is None and green.uses_gevent():  # which has patched the default executor's queue
+            return asyncio.wrap_future(
+                self._call_on_thread(partial(func, *args), "rapid executor"), loop=self
+            )
+        return super().run_in_executor(executor, func, *args)
+
+    async def subprocess_exec(self, *arguments: Any, **options: Any) -> Any:
+        with _lend_child_watcher():
+            return await super().subprocess_exec(*arguments, **options)
+
+    async def subprocess_shell(self, *arguments: Any, **options: Any) -> Any:
+        with _lend_child_watcher():
+            return await super().subprocess_shell(*arguments, **options)
+
+
+@contextmanager
+def _lend_child_watcher() -> Iterator[None]:
+    """Let seed providers and health checks start a subprocess under uvloop's policy, which watches none."""
+    if sys.version_info < (3, 14) and sys.platform != "win32":
+        policy = asyncio.get_event_loop_policy()
+        method = getattr(policy.get_child_watcher, "__func__", None)
+        if method is asyncio.AbstractEventLoopPolicy.get_child_watcher:
+            vars(policy)["get_child_watcher"] = asyncio.ThreadedChildWatcher
+            try:
+                yield
+            finally:
+                vars(policy).pop("get_child_watcher", None)
+            return
+    yield

@@ -1,0 +1,172 @@
+"""Creates every thread and event loop of the library, so that none depends on who has asked for it.
+
+Threads are daemons, and begin with an empty context. Loops use the system's clock and selector, and leave the
+caller's event loop and signal wake-up alone. ``tests/test_architecture.py`` forbids other ways.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager, suppress
+from contextvars import Context, copy_context
+from types import ModuleType, SimpleNamespace
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from rapid._base.concurrency import green, originals
+from rapid._base.concurrency.futures import settle, uncancellable_future
+from rapid._base.concurrency.waiting import Event, wait_for_result
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+Result = TypeVar("Result")
+
+
+class Thread(Protocol):
+    """A thread that was started."""
+
+    @property
+    def native_id(self) -> int | None: ...
+    def is_alive(self) -> bool: ...
+    def join(self, timeout: float | None = None) -> None: ...
+
+
+def start_thread(function: Callable[[], object], name: str, *, inherits: bool = False) -> Thread:
+    """Call a function on a new thread of the system. Raise ``RuntimeError`` if none can be started.
+
+    Sentry and OpenTelemetry pass the starter's context on to a thread. They can do so only with ``inherits``,
+    which is for a thread that serves nobody but its starter.
+    """
+    if not green.has_green_threads():
+        return _start_standard(function, name, inherits)
+    green.remember_hub()  # two threads that load the first hub at once deadlock in its import
+    thread = _BareThread(function, name)
+    originals.thread.start_new_thread(_run_as_own, (thread.run,))
+    with suppress(RuntimeError):
+        green.spawn(thread.join)  # a hub that knows of nothing to wait for raises LoopExit
+    return thread
+
+
+def start_application_thread(function: Callable[[], object], name: str, *, inherits: bool = True) -> Thread:
+    """As :func:`start_thread`, for code of the application, which gets the kind of thread that it expects.
+
+    Where gevent has patched threads, that is a greenlet of the application's hub. So the function must wait
+    only through :mod:`.waiting`.
+    """
+    if not green.has_green_threads():
+        return _start_standard(function, name, inherits)
+    thread, context = _BareThread(function, name), copy_context() if inherits else Context()
+    green.spawn(lambda: context.run(threading.Thread(target=thread.run, name=name, daemon=True).start))
+    return thread
+
+
+def call_on_thread(function: Callable[[], Result], name: str) -> Future[Result]:
+    """As :func:`start_thread`, but return a future of the function's result."""
+    future: Future[Result] = uncancellable_future()
+    start_thread(lambda: settle(future, function), name)
+    return future
+
+
+def start_timer(seconds: float, function: Callable[[], object]) -> None:
+    """Call a function after a delay, whatever the other threads are doing."""
+
+    def wait() -> None:
+        Event().wait(seconds)
+        function()
+
+    start_thread(wait, "rapid timer")
+
+
+@contextmanager
+def substitute_real_threads(module: ModuleType) -> Iterator[None]:
+    """Let another library's module start threads of the system during a block."""
+
+    def create(target: Callable[[], object], **options: object) -> _BareThread:
+        return _BareThread(target, module.__name__)
+
+    vars(module)["threading"] = SimpleNamespace(**vars(threading) | {"Thread": create})
+    try:
+        yield
+    finally:
+        vars(module)["threading"] = threading
+
+
+def _start_standard(function: Callable[[], object], name: str, inherits: bool) -> Thread:
+    sys.audit("rapid.start_thread", name)  # virtual time refuses it, and needs the caller's context for that
+    thread = threading.Thread(target=_run_as_own, args=(function,), name=name, daemon=True)
+    (copy_context() if inherits else Context()).run(thread.start)
+    return thread
+
+
+def _run_as_own(function: Callable[[], object]) -> None:
+    with green.own_thread():
+        function()
+
+
+class _BareThread:
+    """A thread of the system, in a process whose ``threading.Thread`` is a greenlet."""
+
+    native_id: int | None = None
+
+    def __init__(self, target: Callable[[], object], name: str) -> None:
+        self._target, self._name, self._ended = target, name, Event()
+
+    def start(self) -> None:
+        originals.thread.start_new_thread(self.run, ())
+
+    def run(self) -> None:
+        try:
+            self.native_id, threading.current_thread().name = threading.get_native_id(), self._name
+            self._target()
+        finally:
+            self._ended.set()
+
+    def is_alive(self) -> bool:
+        return not self._ended.is_set()
+
+    def join(self, timeout: float | None = None) -> None:
+        self._ended.wait(timeout)
+
+
+def create_loop(kind: Callable[..., AbstractEventLoop] | None = None) -> AbstractEventLoop:
+    """Return an event loop for a thread of the library. ``kind`` is a subclass of :class:`.loop.Loop`."""
+    import asyncio  # a program that only logs needs none
+
+    from rapid._base.concurrency.loop import Loop
+
+    if sys.platform == "win32":
+        # Neither of Windows' two loops can do everything, so the application's policy chooses. A Proactor
+        # loop that is created on the main thread takes the signal wake-up.
+        loop = wait_for_result(call_on_thread(asyncio.new_event_loop, "rapid new loop"))
+        with suppress(AttributeError):  # a loop in C has a clock of its own
+            loop.time = originals.monotonic  # type: ignore[method-assign]  # on this loop only
+        return loop
+    return Context().run(kind or Loop, call_on_thread)
+
+
+def start_loop(name: str) -> AbstractEventLoop:
+    """Return an event loop that runs on a new thread. Once stopped, it cancels its tasks and is closed."""
+    import asyncio
+
+    def serve() -> None:
+        with asyncio.Runner(loop_factory=lambda: loop):
+            loop.run_forever()
+
+    loop = create_loop()
+    try:
+        start_thread(serve, name)
+    except RuntimeError:
+        loop.close()
+        raise
+    return loop
+
+
+def run_loop(main: Coroutine[Any, Any, Result]) -> Result:
+    """As ``asyncio.run``, on a thread that this module has started."""
+    import asyncio
+
+    with asyncio.Runner(loop_factory=create_loop) as runner:
+        return runner.run(main)

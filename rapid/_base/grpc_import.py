@@ -1,0 +1,207 @@
+"""Imports gRPC without its support for forks, and without its output. Other modules import ``grpc`` from
+here.
+
+Since version 1.80 that support restarts gRPC's threads in every forked child. They continue to use the
+connections that the child has inherited, and usually crash it. An environment variable turns the support off.
+gRPC reads it only once: while it is imported or when it is first used, depending on its version. The same
+holds for the variable that silences what its core prints on standard error, such as a line for each client
+that connects without TLS.
+
+Before 1.78 a forked child may never end: when it frees the last object of grpc.aio, it waits for a thread of
+gRPC that it has not inherited. See :func:`let_children_end`.
+
+When gRPC cannot start one of its threads, it aborts or hangs. See :func:`require_threads`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from functools import cache
+
+from rapid._base.concurrency.originals import monotonic, sleep
+from rapid._base.concurrency.threads import start_thread, substitute_real_threads
+from rapid._base.concurrency.waiting import Event
+from rapid._base.log import log
+from rapid.errors import StateError
+
+__all__ = ["grpc"]
+
+VARIABLE = "GRPC_ENABLE_FORK_SUPPORT"
+
+UNSAFE_FORK = "children of this process may crash: gRPC's fork support is on"
+"""The event in the log when a process forks whose children gRPC may crash."""
+
+_WANTED = {VARIABLE: "0", "GRPC_VERBOSITY": "NONE"}
+_FIRST_UNSAFE = (1, 80)
+_FIRST_TO_LET_CHILDREN_END = (1, 78)
+_OFF = ("0", "no", "false")
+_TIMER = "grpc_global_tim"
+"""The name, as Linux shows it, of the thread that gRPC runs for as long as it is in use."""
+_THREADS = (_TIMER, "event_engine", "lifeguard")
+"""The names of all its threads. The others may end some milliseconds after the last channel was closed."""
+ENDING_TIMEOUT = 0.2
+"""How long a fork waits for gRPC's threads to end, in seconds."""
+
+
+def _number(version: str) -> tuple[int, ...]:
+    return tuple(map(int, version.split(".")[:2]))
+
+
+def threads_of_grpc() -> set[str]:
+    """The names of the threads that gRPC is running in this process. Only Linux can tell; empty elsewhere.
+
+    A thread gets its name when it first runs, so this misses gRPC for a moment after its first use.
+    """
+    try:
+        tasks = os.listdir("/proc/self/task")
+    except OSError:
+        return set()
+    return {name for name in map(_thread_name, tasks) if name.startswith(_THREADS)}
+
+
+def _thread_name(task: str) -> str:
+    try:
+        with open(f"/proc/self/task/{task}/comm", encoding="utf-8") as file:
+            return file.read().strip()
+    except OSError:
+        return ""  # the thread has ended since it was listed
+
+
+def require_threads() -> None:
+    """Raise :class:`StateError` unless gRPC runs already, or this process can start its threads.
+
+    It tries them out, because the limits of the user, of the control group and of memory all apply.
+    """
+    if threads_of_grpc():
+        return
+    # a pool of 4 to 16 workers, its lifeguard, the timer, the poller of grpc.aio, and one to spare
+    needed = min(max(os.cpu_count() or 1, 4), 16) + 4
+    release, started = Event(), []
+    try:
+        for _ in range(needed):
+            started.append(start_thread(release.wait, "rapid trial"))
+    except RuntimeError as error:
+        raise StateError(
+            f"gRPC needs {needed} threads, but this process can start only {len(started)} more; raise its"
+            " limit, such as ulimit -u, TasksMax or the container's pids limit"
+        ) from error
+    finally:
+        release.set()
+        until = monotonic() + ENDING_TIMEOUT
+        for thread in started:
+            thread.join()
+            # the system counts a thread until a moment after the join
+            while os.path.exists(f"/proc/self/task/{thread.native_id}") and monotonic() < until:
+                sleep(0)
+
+
+_was_imported = "grpc._cython.cygrpc" in sys.modules
+_value = os.environ.get(VARIABLE)
+
+require_threads()
+_set = {name: value for name, value in _WANTED.items() if name not in os.environ}
+os.environ.update(_set)
+try:
+    import grpc
+    import grpc.aio
+
+    # uses gRPC for the first time: before 1.80 and since 1.86 it reads the variables here, not at its import
+    grpc.local_server_credentials()
+finally:
+    for _name in _set:
+        del os.environ[_name]
+
+
+def is_safe(version: str, value: str | None, *, was_imported: bool) -> bool:
+    """Whether forked children are safe with this version of gRPC.
+
+    ``value`` is the value of the environment variable, or None when it is not set. ``was_imported`` tells
+    whether gRPC had been imported before this module.
+    """
+    if _number(version) < _FIRST_UNSAFE:
+        return True
+    return not was_imported if value is None else value.lower() in _OFF
+
+
+_used_before_fork: int | None = None
+"""The id of the ancestor that used gRPC when it forked; None when there was none."""
+
+
+def _note_fork() -> None:
+    """Note, before a fork, whether gRPC is in use; the child inherits the note.
+
+    gRPC may be ending. Then wait for that, because a child forked meanwhile would hang when it uses gRPC.
+    """
+    global _used_before_fork
+    if _used_before_fork is not None:
+        return
+    until = monotonic() + ENDING_TIMEOUT
+    while threads := threads_of_grpc():
+        if _TIMER in threads or monotonic() >= until:
+            _used_before_fork = os.getpid()
+            return
+        sleep(0.001)
+
+
+def _forget_fork() -> None:
+    """Clear the note in the parent after the fork, because it is true only for the child."""
+    global _used_before_fork
+    if _used_before_fork == os.getpid():
+        _used_before_fork = None
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_note_fork, after_in_parent=_forget_fork)
+
+
+def require_usable() -> None:
+    """Raise :class:`StateError` when this process was forked while gRPC was in use: it would hang or crash.
+
+    When gRPC's own support for forks is on, this check is left to gRPC.
+    """
+    is_on = _was_imported if _value is None else _value.lower() not in _OFF
+    if _used_before_fork is not None and not is_on:
+        raise StateError(
+            f"process {os.getpid()} was forked from {_used_before_fork} while gRPC was in use there, and"
+            " gRPC does not support that: open channels and servers after the fork, or start processes by"
+            " spawn or forkserver"
+        )
+
+
+@cache
+def start_real_poller() -> None:
+    """Start the poller of grpc.aio for good, on a real thread. As a greenlet it would never yield."""
+    with substitute_real_threads(sys.modules["grpc._cython.cygrpc"]):
+        grpc.aio.init_grpc_aio()
+
+
+@cache
+def let_children_end() -> None:
+    """Make sure that forked children can end, also with versions of gRPC that would block them.
+
+    This keeps grpc.aio in use until the process ends, so that no child frees its last object.
+    """
+    if _number(grpc.__version__) < _FIRST_TO_LET_CHILDREN_END:
+        grpc.aio.init_grpc_aio()
+
+
+@cache
+def warn_at_fork() -> None:
+    """Log a warning at the first fork of this process, if its children may crash."""
+    if not hasattr(os, "register_at_fork"):
+        return  # this system has no forks
+    if is_safe(grpc.__version__, _value, was_imported=_was_imported):
+        return
+    forking = iter([True])
+
+    def warn() -> None:
+        if next(forking, False):
+            log.warning(
+                UNSAFE_FORK,
+                consequence="forked child processes may crash with SIGSEGV or SIGABRT, even if they"
+                " never use this library",
+                remedy=f"grpc was imported before rapid: set {VARIABLE}=0 in the environment of this process",
+            )
+
+    os.register_at_fork(before=warn)

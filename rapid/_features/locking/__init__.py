@@ -1,0 +1,3 @@
+"""Locks on names that are known only at run time. docs/internals/lock-proof.md has the rules and their
+proof.
+"""

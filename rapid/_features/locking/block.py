@@ -1,0 +1,170 @@
+"""The block ``rapid.locks``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
+from typing import Self, cast
+
+from rapid._base.arguments import require_bool
+from rapid._base.concurrency.mailbox import Mailbox
+from rapid._features.locking.body import Body
+from rapid._features.locking.claims import HeldLock
+from rapid._features.locking.service import Service
+from rapid._features.work.steps import Task, intercept_steps
+from rapid._features.work.wakeup import Wakeup
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.loop_watch import LoopWatch
+from rapid.cluster import Cluster
+from rapid.durations import Duration, require_finite_seconds
+from rapid.errors import SettingsError
+
+
+class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(...)
+    """Lock any name among the members that are in this context::
+
+        async with rapid.locks(cluster) as locks:
+            async with locks.hold(f"refresh:{user}", timeout=5) as held:
+                await refresh(user, held.token)
+
+    A lock lasts while its holder's lease does, even if other members fail. Keep the context open for the
+    life of the member: entering and exiting it each cost a view change, but acquiring a lock does not. When
+    it exits or the member closes, the tasks that hold locks are cancelled and awaited.
+
+    Args:
+        cluster: The member, which must have started when the context is entered.
+        name: Contexts with different names have separate locks. A member can have only one open context with
+            each name.
+
+    Raises:
+        SettingsError: An argument is not valid.
+        StateError: The context is entered before the member has started, a second time, or at the same time
+            as another one of this name.
+    """
+
+    def __init__(self, cluster: Cluster, name: str = "") -> None:
+        if not isinstance(cluster, Cluster):
+            advice = "for threads use rapid.blocking.locks"
+            raise SettingsError("cluster", f"expected a rapid.Cluster, not {cluster!r}; {advice}")
+        self._service = Service(cluster, name)
+        self._mailbox: Mailbox | None = None
+        self._waiters: dict[Task | None, str] = {}
+
+    async def __aenter__(self) -> Self:
+        with self._service.entering() as started:
+            await asyncio.wrap_future(started)
+        self._watch = LoopWatch(self._service.services, f"locks {self._service.name!r}")
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
+        if self._service.services.is_mine:  # a forked child has nothing to end
+            self._watch.stop()
+            ended = self._service.retire()
+            if kind is not GeneratorExit:
+                await asyncio.wrap_future(ended)
+
+    def hold(
+        self,
+        name: str,
+        *,
+        timeout: Duration | None = None,
+        limit: int = 1,
+        cancel_tasks: bool = False,
+        cleanup_timeout: Duration | None = None,
+    ) -> AbstractAsyncContextManager[HeldLock]:
+        """Wait for a lock, in the order of arrival, and hold it for an ``async with``. It is not reentrant.
+
+        Args:
+            name: Any text of at most 255 bytes.
+            timeout: Seconds to wait; None for no timeout. With 0 or less, it asks once and does not wait for
+                a holder to release the lock.
+            limit: The maximum number of simultaneous holders, including this one.
+            cancel_tasks: Whether the tasks that the body has started, and did not wait for, are cancelled
+                before the lock is released or lost, and after a loss also those that its timers create later.
+                By default they keep running.
+            cleanup_timeout: Seconds that the release waits for cancelled tasks, whatever they do. By default
+                it waits 5 minutes for a clean-up, but only briefly for a task that has swallowed its
+                cancellation. A cancelled body gets at least one lease duration plus 30 s.
+
+        Raises:
+            WaitTimeout: The lock was not granted in time. The request is withdrawn.
+            LeaseLost: The lease, the context or the member was about to end. The body was cancelled.
+            Overloaded: Too many locks are held or awaited.
+            SettingsError: The name is too long, or another argument is not valid.
+            StateError: The context is not entered, or has ended meanwhile.
+        """
+        return cast(
+            "AbstractAsyncContextManager[HeldLock]",
+            self._hold(name, timeout, limit, cancel_tasks, cleanup_timeout),
+        )
+
+    def try_hold(
+        self,
+        name: str,
+        *,
+        limit: int = 1,
+        cancel_tasks: bool = False,
+        cleanup_timeout: Duration | None = None,
+    ) -> AbstractAsyncContextManager[HeldLock | None]:
+        """Hold a lock if it is free, or yield None if it is not. Otherwise like :meth:`hold`."""
+        return self._hold(name, 0, limit, cancel_tasks, cleanup_timeout, optional=True)
+
+    def hold_blocking(
+        self, name: str, *, timeout: Duration | None = None, limit: int = 1
+    ) -> AbstractContextManager[HeldLock]:
+        """Hold a lock of this context on a thread without an event loop; as :class:`rapid.blocking.locks`."""
+        return cast("AbstractContextManager[HeldLock]", self._service.hold_on_thread(name, timeout, limit))
+
+    @asynccontextmanager
+    async def _hold(
+        self,
+        name: str,
+        longest: Duration | None,
+        limit: int,
+        cancel_tasks: bool,
+        cleanup_timeout: Duration | None,
+        *,
+        optional: bool = False,
+    ) -> AsyncIterator[HeldLock | None]:
+        require_bool("cancel_tasks", cancel_tasks)
+        if cleanup_timeout is not None:
+            cleanup_timeout = require_finite_seconds("cleanup_timeout", cleanup_timeout)
+        loop, changed, body = asyncio.get_running_loop(), Wakeup(), None
+        # now, so that the loop has been tried when the grant arrives
+        intercept_steps(loop, self._service.services)
+        if (mailbox := self._mailbox) is None or mailbox.loop is not loop:
+            mailbox = self._mailbox = Mailbox(loop)
+
+        def notice() -> None:
+            changed.fire()
+            if body is not None:
+                body.check()
+
+        claim = self._service.claim(name, longest, limit, lambda: mailbox.post(notice))
+        claims = self._service.claims
+        try:
+            claims.add(claim)
+            self._waiters[task := asyncio.current_task()] = name
+            try:
+                await changed.until(lambda: claim.verdict, clock() + claim.timeout)
+            finally:
+                del self._waiters[task]
+            with claims.use(claim, optional=optional) as held:
+                if held is None:
+                    yield None
+                else:
+                    body = Body(
+                        self._service,
+                        claim,
+                        held,
+                        self._waiters,
+                        cancel_tasks=cancel_tasks,
+                        cleanup_timeout=cleanup_timeout,
+                    )
+                    async with body:
+                        yield held
+        finally:
+            body = None  # the claim refers to this variable, which would make a cycle
+            seconds = claims.release(claim)
+            await changed.until(lambda: claim.is_confirmed, clock() + seconds)

@@ -1,0 +1,225 @@
+"""Runs a block of locks on the library's thread, so that a hung application delays no other member."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import Context
+from math import inf
+from typing import TYPE_CHECKING
+
+from rapid._base.arguments import require_whole
+from rapid._base.concurrency.futures import uncancellable_future
+from rapid._base.concurrency.no_loop import require_no_loop
+from rapid._base.concurrency.waiting import Event
+from rapid._features.locking.claims import Claim, Claims, HeldLock
+from rapid._features.locking.grantor import Grantor, Views
+from rapid._features.locking.offer import LockOffer
+from rapid._features.work.singleton import singleton
+from rapid._features.work.task_reporter import TaskReporter
+from rapid._member.runtime.services import services_of
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.environment import current
+from rapid._member.runtime.services.relay import serve_relay
+from rapid._member.runtime.services.survey import LOCKS_PREFIX, LockBlock, serve_lock_survey
+from rapid.durations import Duration, to_seconds
+from rapid.errors import SettingsError, StateError
+from rapid.views.lock_status import LockStatus
+from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
+from rapid.views.work_status import SAMPLE, WorkStatus
+
+if TYPE_CHECKING:
+    from rapid import Changes
+    from rapid._member.runtime.services.lease_rules import LeaseRenewed
+    from rapid.cluster import Cluster
+    from rapid.overlay.member import Endpoint
+
+NAME_LIMIT = 255
+ANSWER_LEASES = 5
+"""Leases for which a request that waits for no holder waits for the grantor. A failover takes fewer."""
+_ENDED = "the rapid.locks context has ended"
+
+
+class Service(LockBlock):
+    """One block. To its member it is work that keeps the lease, and has no items to hand off."""
+
+    _is_entered = False
+    _views: Views | None = None
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        self._cluster, self._name = cluster, _check_name(name, 100)
+        self.services = services_of(cluster)
+        self.tasks = TaskReporter(self.services, f"locks {self._name!r}")
+        self._started: Future[None] = uncancellable_future()
+        self._ended: Future[None] = uncancellable_future()
+
+    @contextmanager
+    def entering(self) -> Iterator[Future[None]]:
+        """Begin to run, and surround the wait for the future, which is done when the block takes claims."""
+        if self._is_entered:
+            raise StateError("this context can be entered only once; create a new one")
+        self.services.require_member()
+        environment = self.services.environment
+        self._context = Context()  # without the lease of the code that enters the block
+        self._context.run(current.set, environment)
+        self._thread = environment.library_loop()
+        self._loop = self._thread.enter(self._end)
+        self.claims: Claims = Claims(self.services, self._loop)
+        self._is_entered = True
+        self._loop.call_soon_threadsafe(self._start, context=self._context.copy())
+        try:
+            yield self._started
+        except BaseException:
+            self.retire()
+            raise
+
+    def claim(self, name: str, timeout: Duration | None, limit: int, notify: Callable[[], object]) -> Claim:
+        """Check the arguments of a request, and return its claim."""
+        seconds = to_seconds("timeout", inf if timeout is None else timeout)
+        require_whole("limit", limit, 1, 2**31)
+        self.services.require_same_process()
+        if not self._started.done():
+            raise StateError("the rapid.locks context is not entered yet")
+        longest = seconds if seconds > 0 else ANSWER_LEASES * self.services.settings.lease
+        return Claim(_check_name(name, NAME_LIMIT), limit, seconds > 0, longest, notify)
+
+    @contextmanager
+    def hold_on_thread(
+        self, name: str, timeout: Duration | None, limit: int, *, optional: bool = False
+    ) -> Iterator[HeldLock | None]:
+        """Hold a lock for a ``with`` on a thread. With ``optional``, give None for a lock that is held."""
+        require_no_loop()
+        changed = Event()
+        claim = self.claim(name, timeout, limit, changed.set)
+        try:
+            self.claims.add(claim)
+            changed.wait(claim.timeout)
+            with self.claims.use(claim, optional=optional) as held:
+                yield held
+        finally:
+            if self.services.is_mine:  # a forked child holds nothing
+                changed.clear()
+                changed.wait(self.claims.release(claim))
+
+    def retire(self) -> Future[None]:
+        """Begin to end. The future is done when all holders have stopped."""
+        if not self._ended.done():
+            self._loop.call_soon_threadsafe(self.claims.stop, _ENDED, context=self._context.copy())
+        return self._ended
+
+    def on_renewed(self, event: LeaseRenewed) -> None:
+        self.claims.renew(event)
+
+    def status(self) -> WorkStatus:
+        count, held = len(self.claims.all), tuple(claim.name for claim in self.claims.list_held())
+        return WorkStatus("locks", self._name, count, count, len(held), held[:SAMPLE], 0, 0, False)
+
+    @property
+    def name(self) -> str:
+        return self._name
+
+    @property
+    def polled_at(self) -> float:
+        return self.claims.polled_at
+
+    def list_unheard(self) -> list[Endpoint]:
+        return [peer.member.endpoint for peer in self._views.unheard if peer] if self._views else []
+
+    def list_locks(self) -> list[LockStatus]:
+        now, claims = clock(), self.claims.all.copy().values()
+        return [
+            LockStatus(self._name, c.name, c.limit, str(c.held.token) if c.held else None, now - c.since)
+            for c in claims
+        ]
+
+    def _start(self) -> None:
+        self._main = self._loop.create_task(self._run())
+        self._main.add_done_callback(lambda task: self._end(None if task.cancelled() else task.exception()))
+
+    def _end(self, error: BaseException | None) -> None:
+        """Wake whoever enters or exits the block. The library's thread calls this too if it ends first."""
+        self._thread.leave(self._end)
+        for future in (self._ended, self._started):
+            if not future.done():
+                future.set_result(None) if error is None else future.set_exception(error)
+        self.claims.stop(_ENDED)
+
+    async def _outwait_predecessor(self) -> bool:
+        """Wait while an earlier block of this name ends, and return whether this one is still wanted.
+
+        A cancelled exit does not wait for its block, and the application may enter the next one at once.
+        """
+        claims = self.claims
+        for block in self.services.lease.work:
+            if isinstance(block, Service) and block.name == self._name and block.claims.end:
+                ended = block._ended
+                ended.add_done_callback(lambda _: claims.changed.fire())
+                await claims.changed.until(lambda: claims.end or ended.done(), inf)  # noqa: B023 - awaited here
+        return not claims.end
+
+    async def _run(self) -> None:
+        """Answer the grantor, and stand for that role, until the block ends and its holders have stopped."""
+        services, client, claims = self.services, self.services.lease, self.claims
+        views = self._views = Views(services, LOCKS_PREFIX + self._name)
+        if not await self._outwait_predecessor():
+            return
+        serve_relay(services)
+        with ExitStack() as stack:
+            try:
+                stack.callback(services.calls.serve(views.name, claims.answer))
+            except StateError:
+                raise StateError(
+                    f"this member is already in a rapid.locks context named {self._name!r}; share that"
+                    " context"
+                ) from None
+            stack.callback(serve_lock_survey(services.calls, self))
+            client.register(self)
+            stack.callback(client.unregister, self)
+            client.acquire(self)
+            stack.callback(client.give_up, self)
+            offer = LockOffer(services, self, views.name, claims.follow)
+            stack.callback((changes := services.changes(first=True)).close)
+            stack.callback(asyncio.create_task(self._follow(changes, views, offer)).cancel)
+            try:
+                # without state, so the singleton begins only when all earlier removals are safe
+                async with singleton(
+                    self._cluster,
+                    lambda token: Grantor(views).run(token),
+                    name=views.name,
+                    exclusive=True,
+                    cancel_tasks=True,
+                ):
+                    self._started.set_result(None)
+                    await claims.changed.until(lambda: claims.end, inf)
+                    if not claims.list_held():
+                        offer.withdraw()
+            except Exception as error:
+                claims.stop(f"the rapid.locks context has failed: {error}")
+                raise
+            finally:
+                await claims.close()
+
+    async def _follow(self, changes: Changes, views: Views, offer: LockOffer) -> None:
+        """Pass the views on. Each is released at once, because no view takes a lock from a member of it."""
+        with suppress(StateError):  # the member has failed, and has logged why
+            async for change in changes:
+                match change:
+                    case ViewChange(view=view) | ViewGap(view=view):
+                        offer.follow(view)
+                        views.follow(change)
+                        views.client.release(self, view.cluster_id, view.version)
+                    case Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
+                        offer.follow(None)
+        self.claims.stop("the member leaves, or is closed")
+
+
+def _check_name(name: object, limit: int) -> str:
+    with suppress(UnicodeEncodeError):
+        if isinstance(name, str) and len(name) <= limit and len(name.encode()) <= limit:
+            return name
+    raise SettingsError(
+        "name",
+        f"expected a string of at most {limit} bytes in UTF-8, got {name!r:.80}; use a hash of a longer name",
+    )

@@ -1,0 +1,177 @@
+"""Receives published messages: orders them, drops repeated ones, and notices those that may be lost."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Container
+from contextvars import Context, copy_context
+from functools import partial
+
+from rapid._base.concurrency.calling import Spawn, Worker
+from rapid._features.messaging.backlog import OVERHEAD
+from rapid._features.messaging.batch import EARLY, FINAL, Batch
+from rapid.overlay.cut import Removal
+from rapid.overlay.member import Member
+
+STREAMS_REMEMBERED = 1024
+"""Streams that are kept after their senders were removed, to recognise a repeated batch if one returns."""
+DELIVERIES_PER_TURN = 64
+"""Handlers that do not wait give the event loop a turn after so many messages."""
+
+
+class Stream:
+    """The messages of one sender."""
+
+    def __init__(self, sender: Member, expected: int) -> None:
+        self.sender = sender
+        self.expected = expected
+        """The number of the next message."""
+        self.is_final = False
+        """Whether the sender has said that it will publish nothing more."""
+        self.queue: deque[bytes | str] = deque()
+        """Payloads, and between them the reason for each gap."""
+        self.size = 0
+        self.worker: Worker | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        return self.worker is None or self.worker.task is None
+
+
+class Inbox:
+    """Delivers each sender's messages and gaps in order, on a task for each sender.
+
+    A gap waits for the messages before it: a cache that was emptied must not be filled from older messages.
+    ``deliver`` returns whether its message was handled.
+    """
+
+    def __init__(
+        self,
+        me: Member,
+        limit: int,
+        deliver: Callable[[Member, bytes], Awaitable[bool]],
+        report: Callable[[Member, str], Awaitable[None]],
+        spawn: Spawn,
+        is_stopped: Callable[[], bool],
+    ) -> None:
+        self.entering = True
+        """While true, a stream may begin anywhere: earlier messages were published before the block began."""
+        self._limit = limit
+        self._deliver = deliver
+        self._report = report
+        self._spawn = spawn
+        self._is_stopped = is_stopped
+        self._streams: dict[int, Stream] = {}
+        self._notices = Stream(me, 0)
+        """The gaps that belong to no known stream."""
+        self._size = 0
+
+    @property
+    def tasks(self) -> list[asyncio.Task[None]]:
+        """The deliveries that are under way."""
+        workers = (one.worker for one in (*self._streams.values(), self._notices))
+        return [worker.task for worker in workers if worker and worker.task]
+
+    def accept(self, sender: Member, batch: Batch) -> None:
+        """Queue the messages of a batch that are new."""
+        stream = self._streams.get(batch.origin)
+        if batch.flags & EARLY and (stream is None or batch.first > stream.expected):
+            return
+        if stream is None:  # a later sender numbers from 0, so any higher number is a gap
+            stream = self._streams[batch.origin] = Stream(sender, batch.first if self.entering else 0)
+        stream.sender = sender
+        if batch.first > stream.expected:
+            self._add_gap(stream, f"{batch.first - stream.expected} of its messages did not arrive")
+            stream.expected = batch.first
+        # a repeated batch overlaps what has arrived
+        if new := batch.payloads[stream.expected - batch.first :]:
+            stream.expected += len(new)
+            size = sum(map(len, new)) + OVERHEAD * len(new)
+            self._make_room(size)
+            stream.queue.extend(new)
+            stream.size += size
+            self._size += size
+            self._start(stream)
+        stream.is_final |= bool(batch.flags & FINAL)
+
+    def accept_farewell(self, batch: Batch) -> None:
+        """Accept a ``FINAL`` batch whose sender has left the view, so that it causes no ``missed``."""
+        if batch.flags & FINAL and (stream := self._streams.get(batch.origin)) is not None:
+            self.accept(stream.sender, batch)
+
+    def remove(self, gone: Removal) -> None:
+        """Report a member that is gone, unless it has accounted for all its messages."""
+        if not self._find(gone.member).is_final:
+            self.suspect(
+                gone.member, "has left without confirming its last message" if gone.left else "has failed"
+            )
+
+    def suspect(self, sender: Member, reason: str) -> None:
+        """Report that messages of one sender may be lost."""
+        self._add_gap(self._find(sender), f"{sender.endpoint} {reason}")
+
+    def notify(self, reason: str) -> None:
+        """Report that messages of any sender may be lost."""
+        self._add_gap(self._notices, reason)
+
+    def forget_former(self, view: Container[Member]) -> None:
+        """Forget the oldest streams of senders that are not in the view."""
+        if len(self._streams) > STREAMS_REMEMBERED:
+            former = [key for key, one in self._streams.items() if one.sender not in view and one.is_idle]
+            for key in former[:-STREAMS_REMEMBERED]:
+                del self._streams[key]
+
+    def _find(self, sender: Member) -> Stream:
+        found = (stream for stream in self._streams.values() if stream.sender.node_id == sender.node_id)
+        return next(found, self._notices)
+
+    def _make_room(self, size: int) -> None:
+        """Drop the longest queues until so many more bytes fit, so that a flood costs only its sender's."""
+        while self._size and self._size + size > self._limit:
+            stream = max(self._streams.values(), key=lambda stream: stream.size)
+            self._size -= stream.size
+            stream.size = 0
+            stream.queue.clear()
+            self._add_gap(stream, "the handler is too slow, and its queue has reached queue_limit")
+
+    def _add_gap(self, stream: Stream, reason: str) -> None:
+        if not (stream.queue and isinstance(stream.queue[-1], str)):  # one call of missed covers both
+            stream.queue.append(reason)
+            self._start(stream)
+
+    def _start(self, stream: Stream) -> None:
+        if stream.worker is None:
+            stream.worker = Worker(partial(self._drain, stream), partial(self._is_due, stream), self._spawn)
+        stream.worker.wake()
+
+    def _is_due(self, stream: Stream) -> bool:
+        return bool(stream.queue) and not self._is_stopped()
+
+    async def _drain(self, stream: Stream) -> None:
+        """Deliver a queue, until a handler leaves a context variable or a cancellation on the task.
+
+        A task for each message would cost more than most handlers.
+        """
+        delivered, context, task = 0, copy_context(), asyncio.current_task()
+        assert task is not None, "the worker has one"
+        while stream.queue:
+            item = stream.queue.popleft()
+            if isinstance(item, str):
+                await self._report(stream.sender, item)
+            else:
+                stream.size -= len(item) + OVERHEAD
+                self._size -= len(item) + OVERHEAD
+                if not await self._deliver(stream.sender, item):
+                    stream.queue.appendleft("the handler has raised an exception")
+            if task.cancelling() or not _is_unchanged(context):
+                return
+            delivered += 1
+            if delivered % DELIVERIES_PER_TURN == 0:
+                await asyncio.sleep(0)
+
+
+def _is_unchanged(before: Context) -> bool:
+    """Return whether the present context has the very values of an earlier copy."""
+    now = copy_context()
+    return len(now) == len(before) and all(now.get(key, now) is value for key, value in before.items())

@@ -1,0 +1,1 @@
+"""The rendezvous backend ``rapid`` of torchrun; see ``docs/guides/torchrun.md``."""

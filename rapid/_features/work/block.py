@@ -1,0 +1,125 @@
+"""What :class:`rapid.shards` and :class:`rapid.singleton` share: entering, looking up and calling."""
+
+from __future__ import annotations
+
+import asyncio
+from math import inf
+from types import TracebackType
+from typing import TYPE_CHECKING, Generic, Self
+
+from rapid._base.arguments import require_timeout
+from rapid._base.concurrency.futures import submit
+from rapid._features.work.assignment import Assignment, Table, fingerprint
+from rapid._features.work.calls import call_owner, call_service, check_bytes
+from rapid._features.work.origin import create_call_context
+from rapid._features.work.steps import unguarded
+from rapid._features.work.supervisor import Supervisor
+from rapid._member.runtime.services import services_of
+from rapid._member.runtime.services.lease_rules import Offer
+from rapid.errors import SettingsError, StateError
+from rapid.views.hashing import Key
+
+if TYPE_CHECKING:
+    from rapid._features.work.job import Job
+    from rapid._features.work.placed_changes import Place
+    from rapid._member.runtime.services import Services
+    from rapid.cluster import Cluster
+    from rapid.overlay.member import Member
+    from rapid.views.view import View
+
+
+def read_lease(cluster: Cluster) -> float:
+    """Return a member's ``settings.lease``; raise SettingsError for anything that cannot run a block."""
+    if type(cluster).__module__.startswith("rapid.simulation"):
+        raise SettingsError(
+            "cluster",
+            "the simulator runs only the protocol, not shards or singletons; test them with "
+            "rapid.testing.VirtualNetwork",
+        )
+    return services_of(cluster).settings.lease
+
+
+class Block(Generic[Key]):
+    """An asynchronous block that runs a job on the items that the views give to this member."""
+
+    def __init__(self, cluster: Cluster, job: Job[Key], assignment: Assignment[Key] | Place[Key]) -> None:
+        self._cluster = cluster
+        self._services = services_of(cluster)
+        self._job = job
+        self._assignment = assignment
+        self._service = call_service(job.kind, job.name)
+        self._supervisor: Supervisor[Key] | None = None
+
+    async def __aenter__(self) -> Self:
+        if self._services.view is not None:
+            await self._wait_for_abandoned()
+        if self._supervisor is not None:
+            raise StateError("this context can be entered only once; create a new one")
+        services = self._services
+        self._prepare(services.require_view())
+        offer = self._create_offer(services)
+        with services.environment.entered(), unguarded():
+            supervisor = Supervisor(services, self._job, self._assignment, offer)
+            supervisor.enter()
+        self._supervisor = supervisor
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Hand off this member's items, and wait until their functions have ended."""
+        assert self._supervisor is not None, "it was entered"
+        await self._supervisor.exit(error)
+
+    async def _wait_for_abandoned(self) -> None:
+        """Give earlier blocks of this name, whose exit was cancelled, up to one lease to end their work."""
+        earlier = self._services.lease.find_blocks(self._job.kind, self._job.name)
+        if ends := [one.ended for one in earlier if isinstance(one, Supervisor) and one.is_abandoned]:
+            await asyncio.wait(map(asyncio.wrap_future, ends), timeout=self._services.settings.lease)
+
+    def _prepare(self, view: View) -> None:
+        """Do what has to precede the offer, in the member's newest view."""
+
+    def _create_offer(self, services: Services) -> Offer | None:
+        job, assignment = self._job, self._assignment
+        if not (job.exclusive and job.works):
+            return None
+        items = rule = ""
+        if isinstance(assignment, Assignment):
+            items = fingerprint(tuple(assignment.items)) if job.kind == "shards" else ""
+            rule = assignment.rule
+        offer = Offer(
+            job.kind, job.name, float(services.settings.lease), items, rule, job.handoff, job.stateful
+        )
+        for other in services.lease.find_blocks(job.kind, job.name).values():
+            if offer.stateful or other.stateful or rule != other.rule:
+                raise StateError(f"this member already runs {job}; give each context its own name")
+        return offer
+
+    def _table(self, view: View) -> Table[Key]:
+        if isinstance(self._assignment, Assignment):
+            return self._assignment.table(view)
+        return self._require_entered().state.table
+
+    def _find_owner(self, item: Key) -> Member | None:
+        view = self._cluster.view
+        endpoint = self._table(view).get(item)
+        return None if endpoint is None else view.member(endpoint)
+
+    async def _call(self, item: Key, payload: bytes, seconds: float | None) -> bytes:
+        state = self._require_entered().state
+        if not self._job.exclusive:
+            raise StateError("only an exclusive singleton accepts calls; pass exclusive=True")
+        require_timeout(seconds)
+        payload, seconds = check_bytes("the payload", payload), inf if seconds is None else seconds
+        if asyncio.get_running_loop() is state.loop:
+            return await call_owner(state, self._service, self._find_owner, item, payload, seconds)
+        if not state.loop.is_running():
+            raise StateError("the context has ended, and its event loop is closed")
+        call, context = self._call(item, payload, seconds), create_call_context()
+        return await asyncio.wrap_future(context.run(submit, call, state.loop))
+
+    def _require_entered(self) -> Supervisor[Key]:
+        if self._supervisor is None:
+            raise StateError("the context is not entered yet; use it in `async with`")
+        return self._supervisor

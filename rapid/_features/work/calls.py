@@ -1,0 +1,167 @@
+"""Calls to the owner of an item: their format, and the caller, which follows moves."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
+
+from rapid._features.work.assignment import find_offers, fingerprint, item_id
+from rapid._features.work.origin import Origin, find_origin
+from rapid._features.work.reporter import explain_no_owner
+from rapid._member.runtime.services.clock import clock
+from rapid.errors import HandlerError, NotExecuted, Overloaded, PlacementError
+from rapid.views.hashing import Key
+
+if TYPE_CHECKING:
+    from rapid._features.work.state import BlockState
+    from rapid._member.runtime.services.calls import Payload
+    from rapid.overlay.member import Endpoint, Member
+
+SIZE_LIMIT = 64 * 1024 * 1024
+"""The most bytes of a request, a response or a saved state."""
+COPY_STEP = 1024 * 1024
+"""The bytes of a large payload that are copied at a time."""
+HOLD = 1.0
+"""The most seconds for which an owner holds a request before it answers that the item is not ready."""
+FIRST_PAUSE, LONGEST_PAUSE = 0.01, 0.2
+"""Seconds between two attempts while no view changes."""
+LAST_CHANCE = 0.05
+"""Seconds before its timeout at which a call is not sent again: its outcome would be unknown."""
+
+RESULT, RAISED, NOT_READY = b"\0", b"\1", b"\2"
+"""The first byte of a response."""
+
+_REQUEST = struct.Struct(">QfI")
+"""A version, the seconds to hold the request, and the length of the item's name."""
+_NESTED, _DRAINS = 1 << 63, 1 << 62
+"""Flags in the version of a nested call. An owner of 0.2.0 merely takes them for a newer view."""
+
+
+class Request(NamedTuple):
+    """A call to one item."""
+
+    name: bytes
+    payload: bytes
+    version: int
+    """The caller's version or, in a nested call, that of its origin."""
+    hold: float
+    """Seconds for which the owner may hold the request while the item is not ready."""
+    origin: Origin | None
+
+    def encode(self) -> bytes:
+        origin, version = self.origin, self.version
+        if origin is not None:
+            version = origin.version | _NESTED | (_DRAINS if origin.drains else 0)
+        return b"".join((_REQUEST.pack(version, self.hold, len(self.name)), self.name, self.payload))
+
+    @classmethod
+    def decode(cls, data: Payload) -> Request:
+        flagged, hold, length = _REQUEST.unpack_from(data)
+        version, start = flagged & ~(_NESTED | _DRAINS), _REQUEST.size + length
+        origin = Origin(version, bool(flagged & _DRAINS)) if flagged & _NESTED else None
+        return cls(bytes(data[_REQUEST.size : start]), copy_from(data, start), version, hold, origin)
+
+
+class UnknownItem(NotExecuted, PlacementError):
+    """The placing function of a block does not return the item of a call."""
+
+
+def call_service(kind: str, name: str) -> str:
+    """Return the name of the service that takes the calls of a block."""
+    return f"call:{kind}:{fingerprint(name)}"
+
+
+async def call_owner(
+    block: BlockState[Key],
+    service: str,
+    find_owner: Callable[[Key], Member | None],
+    item: Key,
+    payload: bytes,
+    seconds: float,
+) -> bytes:
+    """Send a request to the owner of an item, and again only while it has certainly not run."""
+    services, name, nesting = block.services, item_id(item), find_origin.get()
+    deadline, pause, left = clock() + seconds, FIRST_PAUSE, seconds
+    while True:
+        view, owner, origin = services.view, find_owner(item), None if nesting is None else nesting()
+        assert view is not None, "a block is entered after the start"
+        if item in block.removed and block.view is not None and block.view.version >= view.version:
+            raise UnknownItem(f"{item!r} is no longer a shard of {block.job}, so the call was not executed")
+        # a move may come to wait for a nested call, which then has to go to the former owner
+        hold = min(HOLD if nesting is None else pause, left / 2)
+        request = Request(name, payload, view.version, hold, origin)
+        outcome: bytes | str = ""
+        if owner is not None:
+            outcome = await _send(block, service, owner.endpoint, item, request, deadline)
+        for former in () if origin is None else _find_former_owners(block, item, owner):
+            if isinstance(outcome, bytes):
+                break
+            served = await _send(block, service, former, item, request._replace(hold=0.0), deadline)
+            outcome = served if isinstance(served, bytes) else outcome
+        if isinstance(outcome, bytes):
+            return outcome
+        if services.view is view and not services.closed:
+            await block.changed.wait(min(pause, deadline - clock()))
+            pause = min(2 * pause, LONGEST_PAUSE)
+        left = deadline - clock()
+        if services.closed or left < LAST_CHANCE:
+            raise _explain(block, item, "this member is closed" if services.closed else outcome)
+
+
+async def _send(
+    block: BlockState[Key], service: str, to: Endpoint, item: Key, request: Request, deadline: float
+) -> bytes | str:
+    """Return the handler's response, or the reason why it has not run."""
+    timeout = None if deadline == inf else deadline - clock()
+    try:
+        response = await block.services.calls.request_uncopied(to, service, request.encode(), timeout)
+    except Overloaded:
+        raise
+    except NotExecuted as error:
+        return str(error)
+    if response[:1] == RESULT:
+        return copy_from(response, 1)
+    if response[:1] == RAISED:
+        raise HandlerError(f"the handler of {item!r} on {to} raised {str(response[1:], errors='replace')}")
+    return f"it is moving, or {to} is not ready to serve it"
+
+
+def _find_former_owners(block: BlockState[Key], item: Key, owner: Member | None) -> list[Endpoint]:
+    """Return the members that may still drain an item."""
+    view, job = block.services.view, block.job
+    assert view is not None, "a block is entered after the start"
+    known = [table.get(item) for table in (block.table, *block.earlier_tables)]
+    # a block that was entered during the move has no earlier table
+    ending = [
+        at for at in view.offers if any(not one.active for one in find_offers(view, at, job.kind, job.name))
+    ]
+    found = dict.fromkeys(one for one in (*known, *ending) if one is not None and one in view)
+    return [one for one in found if owner is None or one != owner.endpoint]
+
+
+def _explain(block: BlockState[Key], item: Key, reason: str) -> NotExecuted:
+    """Return the error of a call that has never run. Without a reason, the item had no owner."""
+    view, message = block.services.view, f"the call to {item!r} of {block.job} was not executed"
+    assert view is not None, "a block is entered after the start"
+    if not reason and block.table and item not in block.table:
+        return UnknownItem(f"{message}: the placement function did not return this shard")
+    return NotExecuted(block.services.explain(f"{message}: {reason or explain_no_owner(block.job, view)}"))
+
+
+def copy_from(data: Payload, start: int) -> bytes:
+    """Return ``data[start:]``. One slice of many megabytes would hold the GIL and delay the lease."""
+    if len(data) <= 4 * COPY_STEP:
+        return bytes(data[start:])
+    return b"".join([data[at : at + COPY_STEP] for at in range(start, len(data), COPY_STEP)])
+
+
+def check_bytes(what: str, data: object) -> bytes:
+    """Return the data as bytes; raise TypeError or ValueError when they cannot be sent."""
+    if not isinstance(data, bytes | bytearray | memoryview):
+        raise TypeError(f"{what} must be bytes, not {type(data).__name__}")
+    data = bytes(data)
+    if len(data) > SIZE_LIMIT:
+        raise ValueError(f"{what} has {len(data)} bytes, and the limit is {SIZE_LIMIT}")
+    return data

@@ -1,0 +1,458 @@
+"""Keeps work from going on without its lease: the functions of shards and singletons, and locks' bodies.
+
+The rule is that **without the lease, a task of the work may only clean up**. A timer cannot enforce it: a
+process that was stopped continues where it was, before any timer. So the lease is checked before each step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable, Coroutine
+from contextvars import Context
+from typing import Any
+
+from rapid._features.work import steps
+from rapid._features.work.leftovers import Leftovers
+from rapid._features.work.steps import Result, Step, Task, guards
+from rapid._features.work.watch import Owner, Watch
+from rapid._member.runtime.services.lease import Lease
+
+UNWINDING_TURNS = 32
+"""Turns of the event loop that cancelled work gets beyond its deadline. Each task group needs three."""
+REPEATED_AT_ONCE = 3
+SHORTEST_PAUSE = 0.01
+LONGEST_PAUSE = 1.0
+"""Seconds between the further cancellations of a task that swallows them all. Each gives it a step."""
+
+
+class Guard:
+    """Watches the functions that run under one lease, and all tasks that they start.
+
+    The *work* is the functions, and those of the tasks that the work cancels. Once the lease is over, work
+    that is not cleaning up is cancelled before each step, and again whenever it swallows that. Other tasks
+    are held, for one lease at most, because the cancellation may be on its way to them. When the work has
+    ended, or the owner's patience has, the guard closes. It reports the remaining tasks as *strays*, and
+    leaves them and all later ones to :class:`Leftovers`.
+
+    Args:
+        lease: The lease. A renewal does not revive a guard that has seen its end.
+        owner: Takes the reports.
+        cancel_tasks: Whether to cancel strays.
+        is_lock: Whether the function is the body of a lock. It borrows a task, such as that of a request,
+            whose connection may then inherit the context. So a later task is the work's only if the lock was
+            lost, and a timer of the body has created the task.
+
+    Raises:
+        StateError: The running event loop cannot be guarded.
+    """
+
+    # in the class, because each lock makes a guard
+    is_over = False
+    """Whether the rule is in force."""
+    is_replaced = False
+    """Whether the work starts anew under another guard, so that no renewal counts for this one."""
+    spares = True
+    """Whether the end soon stops waiting for a task that has swallowed the work's cancellation."""
+    is_closed = is_gone = is_cancelling = False
+    _is_ending = False
+    """Whether the last function has ended."""
+    _is_stopped = _insists = _has_overrun = _is_settling = _has_held_enough = _has_taps = False
+    _has_lapsed = False
+    _deadline: asyncio.TimerHandle | None = None
+    _hold_limit: asyncio.TimerHandle | None = None
+    _wait_limit: asyncio.TimerHandle | None = None
+    _leftovers: Leftovers | None = None
+
+    def __init__(self, lease: Lease, owner: Owner, *, cancel_tasks: bool, is_lock: bool = False) -> None:
+        self.marks_timers = is_lock
+        self._lease = lease
+        self._owner = owner
+        self._cancel_tasks = cancel_tasks
+        self._loop = asyncio.get_running_loop()
+        self._gate = steps.intercept_steps(self._loop)
+        self._gate.guards.add(self)
+        self._work: dict[Task, Watch] = {}
+        self._others: dict[Task, Watch] = {}
+        self._waits: dict[Task, asyncio.Future[None]] = {}
+
+    @property
+    def allows_eager_start(self) -> bool:
+        return self.is_gone or (not (self.is_over or self._is_ending) and self._lease.valid)
+
+    @property
+    def may_cancel(self) -> bool:
+        if not self.is_closed or (self._cancel_tasks and not self.is_gone):
+            return True
+        return self._leftovers is not None and self._leftovers.is_cancelling
+
+    @property
+    def has_tasks(self) -> bool:
+        return bool(self._others) or not all(watch.is_function for watch in self._work.values())
+
+    # for the owner
+
+    def enter(self, task: Task) -> Watch:
+        """Guard the present task as a function, until :meth:`leave`."""
+        watch = self._work[task] = Watch(task)
+        watch.is_function, watch.handled_before = True, sys.exception()
+        found = guards.get()
+        guards.set((*(guard for guard in found if not guard.is_closed), self) if found else (self,))
+        return watch
+
+    def leave(self, watch: Watch) -> None:
+        steps.drop_guard(self)
+        self._work.pop(watch.task, None)
+        if self._has_taps:
+            steps.untap(watch.task, self)
+        if self.is_over:
+            self._settle_soon()
+
+    def stop(self, *, insists: bool = False) -> None:
+        """Take note that the functions are about to be cancelled. They have until the end of the lease.
+
+        With ``insists``, a renewal gives more time to a clean-up, but not to a swallowed cancellation.
+        """
+        self._is_stopped = True
+        self._insists |= insists
+        for watch in self._work.values():
+            watch.is_cancelled = True
+            self._tap(watch.task)
+        if self._deadline is None and not self.is_closed:
+            seconds = self._lease.remaining or self._owner.margin
+            self._deadline = self._loop.call_later(seconds, self._check_deadline)
+
+    def list_work(self) -> list[Task]:
+        return [task for task in self._work if not task.done()]
+
+    def list_clean_ups(self) -> list[Task]:
+        """Return the tasks that are handling their cancellation, except those that a clean-up has created."""
+        return [task for task, watch in self._work.items() if watch.is_cleaning_up and not watch.is_clean_up]
+
+    def expect_end(self, task: Task) -> asyncio.Future[None]:
+        """Return a future that is done when a task of the work is, or when the guard gives up on the task."""
+        if (ended := self._waits.get(task)) is None:
+            ended = self._loop.create_future()
+            if self.is_closed:
+                ended.set_result(None)
+                return ended
+            self._waits[task] = ended
+            task.add_done_callback(self._end_wait)
+            if self._wait_limit is None:
+                seconds = self._owner.patience
+                self._wait_limit = self._loop.call_later(seconds, self.give_up, seconds)
+        return ended
+
+    def expect_work(self) -> list[asyncio.Future[None]]:
+        """Return the result of :meth:`expect_end` for each task of the work."""
+        return [self.expect_end(task) for task in self.list_work()]
+
+    def end_tasks(self) -> list[asyncio.Future[None]]:
+        """Cancel the tasks that must end with the functions, which have ended. Then :meth:`expect_work`."""
+        self._is_ending = True
+        if self._others:
+            self._adopt_due()
+        return self.expect_work() if self._work else []
+
+    def close(self) -> None:
+        """Report the strays and let go of them, because the work has ended."""
+        self.is_closed = self.is_over = self._is_ending = True
+        self.is_gone = self._leftovers is None and not self._has_late_tasks
+        for timer in filter(None, (self._deadline, self._hold_limit, self._wait_limit)):
+            timer.cancel()
+        for task in (*self._work, *self._others):
+            steps.untap(task, self)
+        strays, self._work, self._others = self._others, {}, {}
+        if self._loop.is_closed():
+            return
+        self._gate.on_guard_closed()
+        for task in tuple(self._waits):
+            self._end_wait(task)
+        for task, watch in strays.items():
+            if not task.done():
+                if not self.is_gone:
+                    self._get_leftovers().let_go(task)
+                self._release(watch)
+                self._owner.report_stray(task, watch.created_at)
+
+    def give_up(self, waited: float) -> None:
+        """Close without the remaining work, which may still only clean up."""
+        due = [watch for watch in self._others.values() if watch.must_end and not watch.is_clean_up]
+        for watch in (*self._work.values(), *due):
+            if not watch.task.done():
+                steps.untap(watch.task, self)
+                self._get_leftovers().keep_cancelling(watch)
+                if self._others.pop(watch.task, None):
+                    watch.cancel()
+                    self._release(watch)
+                else:
+                    self._owner.report_survivor(watch.task, watch.created_at, waited)
+        self.close()
+
+    def report_overrun(self) -> None:
+        """Report once that the work has gone on without its lease."""
+        if not (self._has_overrun or self._lease.valid):
+            self._has_overrun = True
+            self._owner.report_overrun()
+
+    # around each step
+
+    def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
+        if task in self._work or task in self._others or task in (self._leftovers or ()):
+            return True
+        if self.is_gone or task.get_loop() is not self._loop:  # a context may travel to another loop
+            return False
+        creator = asyncio.current_task(self._loop) if is_being_created else None
+        if creator is task:
+            return True  # it has started eagerly, and its creator is about to show it
+        parent = None if creator is None else self._work.get(creator) or self._others.get(creator)
+        if parent is None and self._is_ending:
+            if self._is_late(context):
+                created_at = steps.find_creator()[0] if is_being_created else Watch.created_at
+                self._get_leftovers().add_late(task, creator, created_at)
+            else:  # such as the next request on a connection
+                self._get_leftovers().let_go(task)
+            return True
+        watch = self._others[task] = Watch(task)
+        watch.must_end = self._cancel_tasks
+        self._tap(task)
+        if is_being_created:
+            watch.created_at, watch.group = steps.find_creator()
+        if parent is not None:
+            self._tap(parent.task)
+            if parent.is_function:
+                watch.function, parent.requests = parent, parent.task.cancelling()
+        if self._is_stopped or self._is_ending:
+            by_clean_up = parent is not None and (parent.is_clean_up or parent.steps_in_clean_up)
+            watch.is_clean_up = by_clean_up or self.is_cancelling
+        return True
+
+    def admit(self, task: Task, step: Step) -> bool:
+        if not self.is_over:
+            if not self._lease.valid:
+                self._lapse()
+            elif self._leftovers is None:
+                return True
+        if not self.watches(task, step.context, is_being_created=False):
+            return True
+        if self._leftovers is not None and task in self._leftovers:
+            return self._leftovers.admit(task, step)
+        if not self.is_over:
+            return True
+        self._settle_soon()
+        if (watch := self._work.get(task)) is not None:
+            if not watch.is_cleaning_up:
+                # asyncio throws the error instead of the step. Timeouts and groups need a real cancellation
+                watch.cancel()
+            return True
+        watch = self._others[task]
+        if (watch.is_clean_up and self._work) or (self._has_held_enough and not self._is_due(watch)):
+            return True
+        watch.held_step = step
+        if self._hold_limit is None:  # a clean-up may need this task
+            self._hold_limit = self._loop.call_later(self._owner.duration, self._end_hold)
+        return False
+
+    def review(self, task: Task) -> None:
+        if (watch := self._work.get(task) or self._others.get(task)) is None:
+            return
+        was_told, watch.has_heard = watch.has_heard, watch.is_cancelled
+        if watch.requests:
+            watch.requests = task.cancelling()
+        if task.cancelling() != watch.stale_requests and not (watch.cancellations or watch.is_cleaning_up):
+            watch.stale_requests = task.cancelling()
+        if task.done():
+            del (self._work if task in self._work else self._others)[task]
+            steps.untap(task, self)
+            if self.is_over and watch.has_heard and not (was_told or task.cancelled()):
+                self.report_overrun()  # it has finished its job instead of the cancellation
+            if self._is_ending and not self._work:
+                self._adopt_due()  # now, or a task that starts its successor would never end
+        elif watch.has_heard:
+            if self.is_over or (self._is_ending and (self._is_stopped or watch.must_end)):
+                self._repeat_if_swallowed(watch)
+            elif not (self._is_stopped or watch.is_cleaning_up):  # the work has only interrupted it
+                watch.is_cancelled = watch.has_heard = False
+                if self._is_ending:  # it may be about to finish
+                    self._loop.call_later(self._owner.margin, self._spare, watch)
+                else:
+                    self._others[task] = self._work.pop(task)
+        if not (self.is_over or self._lease.valid):  # the step has outlasted the lease
+            self._lapse()
+            self.report_overrun()
+
+    def review_first_step(self) -> None:
+        """Do the same after the step that has called :meth:`enter`, which has not passed the guard."""
+        if self._work and not (self.is_over or self._lease.valid):
+            self._lapse()
+            self.report_overrun()
+
+    # which tasks are the work
+
+    def pass_cancellation(self, task: Task, cancel: Callable[[], bool]) -> bool:
+        watch = self._work.get(task) or self._others[task]
+        is_by_work = self.is_cancelling or asyncio.current_task(self._loop) in self._work
+        if is_by_work and watch.is_ahead and watch.is_cleaning_up:
+            watch.is_ahead = False
+            return True
+        if task in self._others and (
+            is_by_work or self._is_in_cancelled_group(watch) or self._is_bypassed(watch)
+        ):
+            watch.must_end |= self.is_cancelling  # the work was awaiting it
+            self._adopt(watch)
+        watch.requests = task.cancelling() + 1
+        return self.run_cancelling(cancel) if task in self._work else cancel()
+
+    def run_cancelling(self, function: Callable[..., Result], *args: Any) -> Result:
+        before, self.is_cancelling = self.is_cancelling, True
+        try:
+            return function(*args)
+        finally:
+            self.is_cancelling = before
+
+    def _tap(self, task: Task) -> None:
+        self._has_taps = True
+        steps.tap(task, self)
+
+    def _adopt(self, watch: Watch) -> None:
+        self._work[watch.task] = self._others.pop(watch.task)
+        watch.is_cancelled = True
+        self._release(watch)
+
+    def _adopt_due(self) -> None:
+        for watch in [watch for watch in self._others.values() if self._is_due(watch)]:
+            if watch.task in self._others:  # or the cancellation of an earlier one has reached it
+                self._adopt(watch)
+                watch.has_heard = watch.is_cleaning_up
+                if not watch.has_heard:
+                    watch.cancel()
+                    watch.is_ahead = True
+
+    def _is_due(self, watch: Watch) -> bool:
+        if watch.task.done() or (watch.is_clean_up and self._work):
+            return False
+        return watch.must_end or (self.is_over and self._is_in_cancelled_group(watch))
+
+    def _is_in_cancelled_group(self, watch: Watch) -> bool:
+        hosts = steps.find_cancelling_hosts(watch.task, watch.group)
+        return not watch.is_clean_up and any(host in self._work for host in hosts)
+
+    def _is_bypassed(self, watch: Watch) -> bool:
+        """Return whether its function was cancelled past the tap, as by a signal's ``task.cancel``."""
+        if (function := watch.function) is None or self._is_stopped or not self._lease.valid:
+            return False
+        return function.task in self._work and function.task.cancelling() > function.requests
+
+    # tasks that the end of the work does not wait for
+
+    @property
+    def _has_late_tasks(self) -> bool:
+        return not self.marks_timers or self._is_stopped or self._has_lapsed
+
+    def _is_late(self, context: Context) -> bool:
+        """Return whether a task that is created in a context after the functions have ended is the work's."""
+        return self._has_late_tasks and (not self.marks_timers or self in context.get(steps.timers, ()))
+
+    def _get_leftovers(self) -> Leftovers:
+        if self._leftovers is None:
+            self._leftovers = Leftovers(self, self._owner, cancel_tasks=self._cancel_tasks)
+        return self._leftovers
+
+    def _end_wait(self, task: Task) -> None:
+        if (ended := self._waits.pop(task, None)) is not None:
+            task.remove_done_callback(self._end_wait)
+            ended.set_result(None)
+
+    def _spare(self, watch: Watch) -> None:
+        """Stop waiting for a task that has swallowed a cancellation, and need not end with the work."""
+        if self.spares and watch.task in self._work and not (watch.is_cancelled or self.is_over):
+            del self._work[watch.task]
+            steps.untap(watch.task, self)
+            self._get_leftovers().let_go(watch.task)
+            self._owner.report_survivor(watch.task, watch.created_at, self._owner.margin)
+            self._end_wait(watch.task)
+
+    # without the lease
+
+    def _lapse(self) -> None:
+        self.is_over = self._has_lapsed = True
+        self._owner.lapse()
+        self._settle_soon()
+        self._repeat_all()
+
+    def _check_deadline(self) -> None:
+        if left := self._lease.remaining:  # the lease was renewed
+            self._deadline = self._loop.call_later(max(left, 0.001), self._check_deadline)
+            if self._insists and not self.is_over:
+                self.is_over = self.is_replaced
+                self._repeat_all()
+            if self.is_over:
+                self._settle_soon()
+        else:
+            if not self.is_over:
+                self._lapse()
+            self._check_overrun(UNWINDING_TURNS)
+
+    def _check_overrun(self, turns: int) -> None:
+        """Report the remaining work, but not at once: a busy or stopped loop has given it no time to end."""
+        if turns and not self.is_closed:
+            self._loop.call_soon(self._check_overrun, turns - 1)
+        elif self._work:
+            self.report_overrun()
+
+    def _repeat_all(self) -> None:
+        for watch in tuple(self._work.values()):
+            self._repeat_if_swallowed(watch)
+
+    def _repeat_if_swallowed(self, watch: Watch) -> None:
+        if not watch.has_heard or watch.task.done() or watch.is_cleaning_up:
+            return
+        watch.swallowed += 1
+        self.report_overrun()
+        if (excess := watch.swallowed - REPEATED_AT_ONCE) <= 0:
+            # at once, because wait_for() of Python 3.11 drops any cancellation that comes with its result
+            watch.cancel()
+        else:
+            seconds = min(SHORTEST_PAUSE * 2 ** min(excess, 16), LONGEST_PAUSE)
+            self._loop.call_later(seconds, self._repeat_later, watch, watch.cancellations)
+
+    def _repeat_later(self, watch: Watch, cancellations: int) -> None:
+        is_same = self._work.get(watch.task) is watch and watch.cancellations == cancellations
+        if is_same and not watch.is_cleaning_up:
+            watch.cancel()
+
+    def _settle_soon(self) -> None:
+        if not (self._is_settling or self._loop.is_closed()):
+            self._is_settling = True
+            self._loop.call_soon(self._settle)
+
+    def _settle(self) -> None:
+        self._is_settling = False
+        self._is_ending = not any(watch.is_function for watch in self._work.values())
+        self._adopt_due()
+        if not self._work:
+            self.close()
+
+    def _end_hold(self) -> None:
+        self._has_held_enough = True
+        for watch in self._others.values():
+            self._release(watch)
+
+    def _release(self, watch: Watch) -> None:
+        if (step := watch.held_step) is not None:
+            watch.held_step = None
+            step.retry()
+
+
+def create_guarded_task(
+    coroutine: Coroutine[Any, Any, Result], group: asyncio.TaskGroup | None = None
+) -> asyncio.Task[Result]:
+    """Create a task that ends with the lease of the present context, as all do under ``cancel_tasks``."""
+    guard = guards.get()[-1]
+    assert isinstance(guard, Guard), "the context is that of exclusive work"
+    task = (group or asyncio).create_task(coroutine)
+    if watch := guard._others.get(task):
+        watch.must_end = True
+    elif guard._is_ending or guard.is_closed:
+        task.cancel()
+    return task

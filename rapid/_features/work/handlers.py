@@ -1,0 +1,96 @@
+"""The owner's side of calls: runs a block's handler under the lease of the item."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Generic
+
+from rapid._base.isolation import isolate
+from rapid._features.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request, call_service, check_bytes
+from rapid._features.work.origin import Origin
+from rapid._member.runtime.services.clock import clock
+from rapid.errors import LeaseLost
+from rapid.views.hashing import Key
+
+if TYPE_CHECKING:
+    from rapid._features.work.reporter import Reporter
+    from rapid._features.work.state import BlockState
+    from rapid._features.work.term import Term
+    from rapid._member.runtime.services.calls import Payload
+    from rapid.overlay.member import Endpoint
+
+ERROR_LIMIT = 1000
+"""The most characters of a handler's exception that reach the caller."""
+
+
+class Handlers(Generic[Key]):
+    """Runs a block's handler for the items that this member serves.
+
+    Args:
+        block: The block.
+        reporter: Reports the handler's errors.
+        terms: The terms of the owned items.
+        lost: The newest term of each lost item that has not ended, by the item's name on the wire.
+    """
+
+    def __init__(
+        self,
+        block: BlockState[Key],
+        reporter: Reporter,
+        terms: Mapping[Key, Term[Key]],
+        lost: Mapping[bytes, Term[Key]],
+    ) -> None:
+        self._block = block
+        self._reporter = reporter
+        self._terms = terms
+        self._lost = lost
+
+    def serve(self) -> Callable[[], None]:
+        """Begin to take calls, and return the function that stops that."""
+        job = self._block.job
+        if job.handle is None:
+            return lambda: None
+        return self._block.services.calls.serve_uncopied(call_service(job.kind, job.name), self._answer)
+
+    async def _answer(self, sender: Endpoint, data: Payload) -> bytes:
+        block, request = self._block, Request.decode(data)
+
+        def is_decided() -> bool:
+            is_current = block.view is None or block.view.version >= request.version
+            return self._find_term(request) is not None or (is_current and request.name not in block.owned)
+
+        if (term := self._find_term(request)) is None:
+            await block.ready.until(is_decided, clock() + min(HOLD, request.hold))
+            if (term := self._find_term(request)) is None:
+                return NOT_READY
+        origin = request.origin or Origin(block.token.version)
+        with isolate():
+            return await self._run_handler(term, request.payload, origin)
+
+    def _find_term(self, request: Request) -> Term[Key] | None:
+        """Return the term that serves a request now, if any."""
+        block = self._block
+        item = block.owned.get(request.name)
+        if item is not None and (term := self._terms.get(item)) and term.serving and block.has_lease:
+            return term
+        if request.origin and (term := self._lost.get(request.name)) and term.takes_nested(request.origin):
+            return term
+        return None
+
+    async def _run_handler(self, term: Term[Key], payload: bytes, origin: Origin) -> bytes:
+        task, handle = asyncio.current_task(), self._block.job.handle
+        assert task is not None, "each request has a task"
+        assert handle is not None, "only a block with a handler takes calls"
+        term.tasks[task] = False
+        term.calls[task] = origin
+        try:
+            response = await term.call(handle, payload, term.token, origin=origin)
+            return b"".join((RESULT, check_bytes("the response", response)))  # it copies without the GIL
+        except LeaseLost:
+            raise  # like a cancellation: the caller learns that the outcome is unknown
+        except Exception as error:
+            self._reporter.handler_failed(term.item, error)
+            return RAISED + f"{type(error).__name__}: {error}"[:ERROR_LIMIT].encode(errors="replace")
+        finally:
+            del term.calls[task], term.tasks[task]

@@ -1,0 +1,96 @@
+"""A planned hand-off: finish the calls, drain, stop, save, and pass the item to its next owner."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from math import inf
+from typing import TYPE_CHECKING, Any, Generic
+
+from rapid._features.work.calls import check_bytes
+from rapid._member.runtime.services.clock import clock
+from rapid.errors import LeaseLost
+from rapid.views.hashing import Key
+
+if TYPE_CHECKING:
+    from rapid._features.work.reporter import Reporter
+    from rapid._features.work.state import BlockState
+    from rapid._features.work.term import Term
+    from rapid._features.work.transfer import Transfers
+
+
+class HandOff(Generic[Key]):
+    """Ends the terms of the items that a block loses by plan."""
+
+    def __init__(self, block: BlockState[Key], reporter: Reporter, transfers: Transfers[Key]) -> None:
+        self._block = block
+        self._reporter = reporter
+        self._transfers = transfers
+
+    async def run(self, term: Term[Key], deadline: float) -> None:
+        """End a term whose item has moved. The last calls and ``drain`` have until the deadline."""
+        job = self._block.job
+        if term.started and term.restored:
+            drained = await self._finish_calls(term, deadline)
+            if drained and job.drain is not None and (job.handle is not None or not term.returned):
+                term.draining = True
+                drained = await self._wait(term, [term.spawn(self._drain(term, job.drain))], deadline)
+                drained = drained and await self._finish_calls(term, deadline)
+            if not drained:
+                self._reporter.drain_cut(term.item, timed_out=clock() >= deadline)
+        term.interrupt()
+        if tasks := term.unfinished():
+            await asyncio.wait(tasks)
+        if term.restored and job.save is not None:
+            await self._save(term, job.save)
+        await term.wait_until_finished()
+        problem = await self._transfers.send(term)
+        if problem is not None and term.saved is not None:
+            self._reporter.state_lost(term.item, problem)
+
+    async def _finish_calls(self, term: Term[Key], deadline: float) -> bool:
+        """Wait for the running calls, and for the nested ones that arrive meanwhile."""
+        while term.calls:
+            if not await self._wait(term, tuple(term.calls), deadline):
+                return False
+        return True
+
+    async def _wait(self, term: Term[Key], tasks: Collection[asyncio.Task[Any]], deadline: float) -> bool:
+        """Wait for tasks while the lease lasts, and return whether they have finished by the deadline."""
+        pending = set(tasks)
+        while pending:
+            left = min(deadline, term.lease_end() - self._block.margin) - clock()
+            if left <= 0:
+                return False
+            _, pending = await asyncio.wait(pending, timeout=left)
+        return not any(task.cancelled() for task in tasks)
+
+    async def _drain(self, term: Term[Key], drain: Callable[..., Any]) -> None:
+        try:
+            await term.call(drain, term.token)
+        except LeaseLost:
+            raise asyncio.CancelledError from None
+        except Exception as error:
+            self._reporter.drain_failed(term.item, error)
+
+    async def _save(self, term: Term[Key], save: Callable[..., Any]) -> None:
+        """Put the saved state into the term, or report why there is none."""
+        block, loss = self._block, term.loss
+        assert loss is not None, "the item was lost"
+
+        async def call() -> None:
+            try:
+                state = await term.call(save)
+                term.saved = None if state is None else check_bytes("the saved state", state)
+            except Exception as error:
+                self._reporter.save_failed(term.item, error)
+
+        def has_lease() -> bool:
+            return term.lease.remaining > block.margin
+
+        await block.changed.until(lambda: has_lease() or block.is_cut_off, loss.limit)
+        if not has_lease() or not await self._wait(term, [term.spawn(call())], inf):
+            term.interrupt()
+            self._reporter.state_lost(term.item, "the lease or handoff_timeout expired before save finished")
+            if tasks := term.unfinished():
+                await asyncio.wait(tasks)

@@ -1,0 +1,65 @@
+"""Asks former owners whether they still keep the items that this member waits for.
+
+A settled view answers that for all members and blocks at once, but any drain anywhere delays it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+from typing import TYPE_CHECKING, Any, cast
+
+from rapid._features.work.steps import start_task
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.kept_items import ask_kept_items
+
+if TYPE_CHECKING:
+    from rapid._features.work.state import BlockState
+    from rapid.overlay.member import Member
+
+AHEAD = 0.25
+"""The part of a lease by which a question precedes the time at which only its answer delays an item."""
+AGAIN = 0.1
+"""The part of a lease between an answer and the next question."""
+
+
+class Holders:
+    """Asks the members whose hand-off times delay items of one block. ``advance`` follows each answer."""
+
+    def __init__(self, block: BlockState[Any], advance: Callable[[], None]) -> None:
+        self._block = block
+        self._advance = advance
+        self._asking: dict[Member, asyncio.Task[None]] = {}
+
+    def ask(self, now: float) -> float:
+        """Ask the members for which it is time, and return when it is time for the next one."""
+        block, due = self._block, inf
+        with block.lock:
+            awaited = cast("dict[Member, float]", block.ownership.awaited(now))
+        for member, delays_from in awaited.items():
+            if (at := delays_from - AHEAD * block.ownership.duration) > now:
+                due = min(due, at)
+            elif member not in self._asking:
+                self._asking[member] = start_task(block.loop, self._ask(member), block.context.copy())
+        return due
+
+    def stop(self) -> None:
+        """Cancel all questions."""
+        for task in self._asking.values():
+            task.cancel()
+
+    async def _ask(self, member: Member) -> None:
+        block, job, lease = self._block, self._block.job, self._block.ownership.duration
+        began = clock()
+        kept = await ask_kept_items(block.services.calls, member, job.kind, job.name, lease)
+        if kept is not None:
+            # the answer counts only for a view that this member has followed
+            await block.ready.until(lambda: block.view and block.view.version >= kept.version, began + lease)
+            items = {block.owned[name] for name in kept.items if name in block.owned}
+            with block.lock:
+                block.ownership.holds_only(member, kept.cluster_id, kept.version, items)
+            self._advance()
+        await asyncio.sleep(AGAIN * lease)
+        del self._asking[member]
+        self._advance()

@@ -1,0 +1,145 @@
+"""The functions and options of a block, validated once for singletons and shards."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Generic
+
+from rapid._base.arguments import require_bool, require_callable, require_flag, require_number, require_whole
+from rapid._member.runtime.services.environment import environment
+from rapid._member.runtime.services.lease_rules import at_least
+from rapid.durations import Duration, to_seconds
+from rapid.errors import SettingsError
+from rapid.views.hashing import Key
+from rapid.views.token import FencingToken
+
+MAX_RETRY_FACTOR = 32
+"""The pause before a retry grows to this many times the first one."""
+HANDOFF_TIMEOUT = 10.0
+"""The default ``handoff_timeout`` in seconds, unless the lease is longer."""
+PATIENCE = 30.0
+"""Seconds for which a block waits for cancelled work, beyond the time for which it may keep an item."""
+SUCCESSOR_GRACE = 1.0
+"""Seconds for which the last owner waits for a member that may just have entered the block."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Job(Generic[Key]):
+    """What to do with each item. :class:`rapid.shards` and :class:`rapid.singleton` describe the fields."""
+
+    kind: str
+    name: str
+    run: Callable[[Key, FencingToken], Awaitable[object]] | None
+    handle: Callable[[Key, bytes, FencingToken], Awaitable[bytes]] | None
+    drain: Callable[[Key, FencingToken], Awaitable[object]] | None
+    save: Callable[[Key], Awaitable[bytes | None]] | None
+    restore: Callable[[Key, bytes | None], Awaitable[object]] | None
+    lease: float
+    handoff_timeout: float
+    successor_timeout: float | None
+    successor_grace: float = SUCCESSOR_GRACE
+    cancel_tasks: bool
+    retry: float | None
+    move_after: int | None
+    hung_after: float
+    move_when_hung: bool
+    exclusive: bool = True
+    stop_on_quorum_lost: bool = True
+    grace: float = 5.0
+    abandons_run: bool = False
+    """Whether the exit gives up on a ``run`` that no guard limits and no cancellation can end."""
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.name, str):
+            raise SettingsError("name", f"expected a str, got {self.name!r}")
+        for field in ("run", "handle", "drain", "save", "restore"):
+            if (function := getattr(self, field)) is not None:
+                require_callable(field, function, "an async function")
+        if self.retry is not None:
+            _require_seconds("retry", self.retry, 3600, "an hour, or None")
+        if self.handoff_timeout != self.lease:
+            _require_seconds("handoff_timeout", self.handoff_timeout, 3600, "an hour")
+        self._check_successor_timeout()
+        require_bool("cancel_tasks", self.cancel_tasks)
+        _require_seconds("hung_after", self.hung_after, 86400, "a day")
+        _require_seconds("grace", self.grace, 86400, "a day")
+        require_flag("stop_on_quorum_lost", self.stop_on_quorum_lost)
+        require_bool("exclusive", self.exclusive)
+        require_bool("move_when_hung", self.move_when_hung)
+        if self.move_after is not None:
+            require_whole("move_after", self.move_after, 1)
+            if self.retry is None:
+                raise SettingsError(
+                    "move_after",
+                    "not allowed with retry=None, because the first failure then ends the context",
+                )
+        for field in ("handle", "drain", "save", "restore", "move_after", "move_when_hung", "cancel_tasks"):
+            if getattr(self, field) and not self.exclusive:
+                raise SettingsError(field, "this option needs a lease; pass exclusive=True")
+            if getattr(self, field) and not self.works:
+                raise SettingsError(
+                    field,
+                    "no effect without run or handle, because this member then gets no work; pass one of"
+                    " them",
+                )
+
+    def _check_successor_timeout(self) -> None:
+        if (seconds := self.successor_timeout) is not None:
+            require_number("successor_timeout", seconds)
+            if not 0 <= seconds < 3600:
+                raise SettingsError(
+                    "successor_timeout", f"must be at least 0 and less than an hour, got {seconds} s"
+                )
+            if self.save is None:
+                raise SettingsError(
+                    "successor_timeout",
+                    "no effect without save, because there is no state to pass to a successor",
+                )
+
+    @property
+    def works(self) -> bool:
+        """Whether the block takes items. Otherwise it only looks up and calls their owners."""
+        return self.run is not None or self.handle is not None
+
+    @property
+    def stateful(self) -> bool:
+        """Whether the block takes calls or state."""
+        return any(function is not None for function in (self.handle, self.save, self.restore))
+
+    @property
+    def handoff(self) -> float:
+        """Seconds for which a member may keep an item that a view has moved.
+
+        The last part is not for the functions: once further views have passed, a hand-off needs that much
+        time to be left.
+        """
+        if not self.stateful and self.drain is None:
+            return 0.0
+        saving = 0.0 if self.save is None else self.handoff_timeout + (self.successor_timeout or 0.0)
+        return round(self.handoff_timeout + saving + at_least(self.lease), 3)
+
+    def wait_for_successor(self, *, others_stay: bool) -> float:
+        """Return the seconds for which saved state waits for a member to enter the block."""
+        if self.successor_timeout is not None:
+            return self.successor_timeout
+        return min(self.successor_grace, self.handoff_timeout) if others_stay else 0.0
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name!r}" if self.name else f"the unnamed {self.kind}"
+
+
+def choose_handoff_timeout(given: Duration | None, lease: float) -> float:
+    """Return the seconds of ``handoff_timeout``. A drain has always had the rest of a long lease."""
+    return max(HANDOFF_TIMEOUT, lease) if given is None else to_seconds("handoff_timeout", given)
+
+
+def retry_pause(retry: float, failures: int) -> float:
+    """Return the seconds to wait after this many failures in a row: doubled each time, with jitter."""
+    return retry * min(1 << min(failures - 1, 16), MAX_RETRY_FACTOR) * (0.5 + environment().random.random())
+
+
+def _require_seconds(field: str, seconds: float, limit: float, in_words: str) -> None:
+    require_number(field, seconds)
+    if not 0 < seconds < limit:
+        raise SettingsError(field, f"must be greater than 0 and less than {in_words}, got {seconds} s")

@@ -1,0 +1,69 @@
+"""The tasks that have the context of exclusive work, but for which its end does not wait."""
+
+from __future__ import annotations
+
+import asyncio
+from weakref import WeakSet
+
+from rapid._features.work import steps
+from rapid._features.work.steps import Step, Task
+from rapid._features.work.watch import Owner, Watch
+
+RESTART_PAUSE = 0.01
+"""Seconds until a late task gets its cancellation. A callback that restarts it would otherwise spin."""
+
+
+class Leftovers:
+    """Cancels some tasks before each step that is no clean-up, and lets the others go.
+
+    A task is *late* if the work's timers, sockets or threads create it after the work's functions have ended.
+    """
+
+    def __init__(self, guard: steps.StepGuard, owner: Owner, *, cancel_tasks: bool) -> None:
+        self._guard = guard
+        self._owner = owner
+        self._cancel_tasks = cancel_tasks
+        self._ending: dict[Task, Watch] = {}
+        self._free: WeakSet[Task] = WeakSet()
+
+    def __contains__(self, task: Task) -> bool:
+        return task in self._ending or task in self._free
+
+    @property
+    def is_cancelling(self) -> bool:
+        return bool(self._ending)
+
+    def let_go(self, task: Task) -> None:
+        """Leave a task alone, with all that it starts."""
+        self._free.add(task)
+
+    def keep_cancelling(self, watch: Watch) -> None:
+        self._ending[watch.task] = watch
+        watch.task.add_done_callback(self._ending.pop)
+
+    def add_late(self, task: Task, creator: Task | None, created_at: str) -> None:
+        """Cancel a late task under ``cancel_tasks``, and otherwise report it. A clean-up's task is free."""
+        parent = None if creator is None else self._ending.get(creator)
+        if self._guard.is_cancelling or (parent is not None and parent.steps_in_clean_up):
+            self.let_go(task)
+        elif self._cancel_tasks:
+            self.keep_cancelling(Watch(task))
+            self._owner.report_late_task(task, created_at)
+        else:
+            self.let_go(task)
+            self._owner.report_stray(task, created_at)
+
+    def admit(self, task: Task, step: Step) -> bool:
+        """Return whether a step runs now. This runs in the context of the task."""
+        if (watch := self._ending.get(task)) is None:
+            steps.drop_guard(self._guard)
+        elif not watch.is_cancelled:
+            watch.is_cancelled = True
+            asyncio.get_running_loop().call_later(RESTART_PAUSE, step.retry)
+            return False
+        else:
+            if not watch.is_cleaning_up:
+                watch.swallowed += watch.has_heard
+                watch.cancel()
+            watch.has_heard = True
+        return True

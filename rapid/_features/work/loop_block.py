@@ -1,0 +1,130 @@
+"""Enters an asynchronous block for a thread, on an event loop and a thread of its own."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+from rapid._base.concurrency.futures import create_future, submit
+from rapid._base.concurrency.threads import run_loop, start_thread
+from rapid._base.concurrency.waiting import Event, wait_for_all, wait_for_result
+from rapid._base.log import log
+from rapid._features.work.origin import create_call_context
+from rapid.errors import NotExecuted, OutcomeUnknown, StateError
+
+CLOSE_TIMEOUT = 1.0
+"""Seconds that the exit waits for the loop. A function that the block has given up on keeps it open."""
+
+
+class LoopBlock:
+    """An asynchronous block that lasts from :meth:`enter` to :meth:`exit`. It has no value."""
+
+    def __init__(self, block: AbstractAsyncContextManager[object]) -> None:
+        self._block = block
+        self._end: tuple[asyncio.AbstractEventLoop, asyncio.Event] | None = None
+        """The block's loop, and the event that ends the block."""
+        self._began = False
+        self._entered: Future[None] = create_future()
+        self._ended: Future[None] = create_future()
+        self._callers: set[Event] = set()
+        self._ended.add_done_callback(self._wake_callers)
+
+    def enter(self) -> None:
+        """Enter the block; propagate its errors.
+
+        Raises:
+            StateError: It was entered before, or no thread can be started.
+        """
+        if self._began:
+            raise StateError("this context can be entered only once; create a new one")
+        self._began = True
+        try:
+            try:
+                start_thread(self._run, "rapid block", inherits=True)
+            except RuntimeError as error:
+                self._ended.cancel()
+                raise StateError(f"the thread of this context cannot be started: {error}") from error
+            wait_for_result(self._entered)
+        except BaseException:  # a signal handler may raise anything, at any moment
+            self._entered.add_done_callback(lambda _: self._stop())
+            raise
+
+    def exit(self) -> BaseException | None:
+        """Leave the block, wait until it has ended, and return what it has raised. That was logged."""
+        self._stop()
+        wait_for_all([self._ended])
+        return self._ended.exception()
+
+    def call(self, call: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
+        """Make a call on the block's loop, and wait for its response."""
+        if self._end is None or self._ended.done():
+            raise StateError("calls are possible only inside the context; use it in `with`")
+        coroutine = call()
+        try:
+            response = create_call_context().run(submit, coroutine, self._end[0])
+        except RuntimeError:
+            coroutine.close()
+            raise NotExecuted("the context has ended") from None
+        woken = Event()
+        try:
+            self._callers.add(woken)
+            response.add_done_callback(lambda _: woken.set())
+            if not self._ended.done():
+                woken.wait()
+            if not response.done() or response.cancelled():
+                raise OutcomeUnknown("the context has ended before the response arrived")
+            return response.result()
+        finally:
+            self._callers.discard(woken)
+            response.cancel()  # after Ctrl-C
+
+    def _wake_callers(self, _: object) -> None:
+        for woken in self._callers.copy():
+            woken.set()
+
+    def _stop(self) -> None:
+        if self._end is not None and not self._ended.done():
+            loop, end = self._end
+            try:
+                loop.call_soon_threadsafe(end.set)
+            except RuntimeError:  # it has ended meanwhile
+                return
+
+    # on the thread
+
+    def _run(self) -> None:
+        try:
+            run_loop(self._stay_in_block())
+        except BaseException as error:
+            self._finish(error)
+        else:
+            self._finish(None)
+
+    async def _stay_in_block(self) -> None:
+        loop, failure = asyncio.get_running_loop(), None
+        try:
+            async with self._block:
+                end = asyncio.Event()
+                self._end = loop, end
+                self._entered.set_result(None)
+                await end.wait()
+        except BaseException as error:
+            failure = error
+            raise
+        finally:
+            loop.call_later(CLOSE_TIMEOUT, self._finish, failure)
+
+    def _finish(self, error: BaseException | None) -> None:
+        if self._ended.done():
+            return
+        if error is None:
+            self._ended.set_result(None)
+            return
+        if not self._entered.done():
+            self._entered.set_exception(error)
+        else:
+            log.error("a block on threads has failed, and calls nothing any more", exc_info=error)
+        self._ended.set_exception(error)

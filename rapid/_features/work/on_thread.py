@@ -1,0 +1,111 @@
+"""Calls blocking functions on threads of their own, for terms, which cancel what they call."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
+from typing import Any
+
+from rapid._base.arguments import require_callable
+from rapid._base.callables import read_signature, seems_async
+from rapid._base.concurrency.threads import start_application_thread
+from rapid._base.concurrency.waiting import Event
+from rapid._member.runtime.services.lease import Lease, current
+from rapid.errors import LeaseLost, SettingsError
+
+
+class Stop(Event):
+    """Is set when a function has to end, and from the instant at which its lease ends.
+
+    Once set, it stays so. A process that was stopped learns of the end of a lease by the clock, before
+    anything else of it has run.
+    """
+
+    def __init__(self, lease: Lease | None) -> None:
+        super().__init__()
+        self._lease = lease
+
+    def is_set(self) -> bool:
+        if self._lease is not None and not self._lease.valid:
+            self.set()
+        return super().is_set()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        super().wait(timeout)
+        return self.is_set()
+
+
+def requires_arguments(function: Callable[..., object], count: int) -> bool:
+    """Return whether a function cannot be called with fewer than this many positional arguments."""
+    try:
+        read_signature(function).bind(*[None] * (count - 1))
+    except TypeError:
+        return True
+    except ValueError:  # a built-in function may have no signature
+        pass
+    return False
+
+
+class OnThread:
+    """An async function that calls ``function`` with the same arguments and a :class:`Stop`.
+
+    It ends when ``function`` does, with its result. A cancellation sets the event, and so does the end of the
+    lease. With ``stops=False`` the function does not get the event.
+
+    Raises:
+        SettingsError: ``function`` cannot be called, or is async. ``name`` is that of the argument, and
+            ``what`` says what it should be.
+    """
+
+    def __init__(self, name: str, function: Callable[..., object], what: str, *, stops: bool = True) -> None:
+        require_callable(name, function, what)
+        if seems_async(function):
+            raise SettingsError(
+                name, f"{function!r} is async, and a thread cannot await it; give a plain function"
+            )
+        self._function = function
+        self._stops = stops
+
+    def __repr__(self) -> str:
+        return repr(self._function)
+
+    async def __call__(self, *arguments: object) -> Any:
+        stop = Stop(current.get())
+        loop = asyncio.get_running_loop()
+        ended: asyncio.Future[None] = loop.create_future()
+        failures: list[BaseException] = []
+        results: list[object] = []
+
+        def work() -> None:
+            try:
+                if not stop.is_set():  # it may have taken long until this thread runs
+                    results.append(self._function(*arguments, *([stop] if self._stops else [])))
+            except BaseException as error:
+                failures.append(error)
+            finally:
+                loop.call_soon_threadsafe(ended.set_result, None)
+
+        # the arguments before the token name the item
+        name = " ".join(["rapid work", *map(str, arguments[:-1] if self._stops else ())])
+        start_application_thread(partial(copy_context().run, work), name)
+        try:
+            await asyncio.wait([ended])
+        except asyncio.CancelledError:
+            stop.set()
+            while not ended.done():  # a thread cannot be cancelled, so its end is the clean-up
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([ended])
+            if not failures:
+                raise
+        if failures:
+            raise failures[0]
+        if stop.is_set():
+            raise LeaseLost("the function stopped because its lease had ended")
+        if inspect.iscoroutine(result := results[0]):  # as of a lambda, which the constructor cannot tell
+            result.close()
+            raise TypeError(f"{self!r} has returned a coroutine, and a thread cannot await it")
+        return result

@@ -1,0 +1,339 @@
+"""Watches a block, and logs and counts what goes wrong in it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from logging import ERROR, WARNING
+from typing import TYPE_CHECKING, Any
+
+from rapid._base.log import log
+from rapid._features.work.assignment import find_offers
+from rapid._features.work.task_reporter import TaskReporter
+from rapid._member.runtime.services.lease_rules import embargo_time
+from rapid._member.runtime.services.survey import LOCKS_PREFIX
+
+if TYPE_CHECKING:
+    from rapid._features.work.job import Job
+    from rapid._features.work.state import BlockState
+    from rapid.views.view import View
+
+CHECK_INTERVAL = 1.0
+"""The most seconds between two checks of a block."""
+GRACE = 3
+"""Intervals for which a problem must last before it is reported, so that a hand-off raises no warning."""
+LEASE_GRACE = 10
+"""The same for a missing lease, beyond the time for which a new cluster withholds it."""
+MESSAGES = 10
+"""The most messages of one kind between two checks. The counters count all."""
+NAMED = 5
+"""The most members or items that a warning names."""
+
+
+class Reporter:
+    """Reports the problems of one block. Its messages are printed even when logging is not configured."""
+
+    def __init__(self, block: BlockState[Any]) -> None:
+        self._block = block
+        self._name = str(block.job)
+        self._services = block.services
+        self.tasks = TaskReporter(block.services, self._name)
+        self._interval = min(CHECK_INTERVAL, block.job.hung_after / 4)
+        self._unanswered = 0
+        """Checks in a row that the event loop has not answered. A stopped process counts none."""
+        self._stopped = False
+        self._lasting: dict[str, int] = {}
+        """For how many checks each problem has lasted."""
+        self._checked: tuple[View | None, tuple[str, str, str]] = (None, ("", "", ""))
+        self._reasons: set[str] = set()
+        self._messages: Counter[str] = Counter()
+
+    def start(self) -> None:
+        """Begin the periodic checks."""
+        self._services.call_later(self._interval, self._ping)
+
+    def stop(self) -> None:
+        """End the periodic checks."""
+        self._stopped = True
+        self._report_flood()
+        # on the library's thread, so that it follows a check that is under way
+        self._services.call(lambda: self._services.report_hang(self, None))
+
+    # events
+
+    # Alerts that were written for 0.1.0 expect a singleton's events for shards too. Standard error needs one.
+
+    def failed(self, item: object, error: Exception, failures: int) -> None:
+        if self._block.job.kind == "shards":
+            is_logged = self._report_limited(
+                ERROR,
+                "a shard failed and is run again",
+                block=self._name,
+                item=str(item),
+                failures=failures,
+                exc_info=error,
+            )
+            if not (is_logged and log.is_configured):
+                return
+        self._report_limited(
+            ERROR, "a singleton failed and is run again", singleton=item, failures=failures, exc_info=error
+        )
+
+    def failed_at_end(self, item: object, error: Exception) -> None:
+        if self._block.job.kind == "shards":
+            is_logged = self._report_limited(
+                ERROR,
+                "a shard failed at the end of its term",
+                block=self._name,
+                item=str(item),
+                exc_info=error,
+            )
+            if not (is_logged and log.is_configured):
+                return
+        self._report_limited(
+            ERROR, "a singleton failed at the end of its term", singleton=item, exc_info=error
+        )
+
+    def declined(self, item: object, *, moves: bool) -> None:
+        if moves:
+            self._services.count("work_moved")
+            log.report(
+                WARNING,
+                "work keeps failing here and moves to another member",
+                block=self._name,
+                item=str(item),
+            )
+        else:
+            log.report(
+                WARNING,
+                "work keeps failing here, and too many items have moved already",
+                block=self._name,
+                item=str(item),
+            )
+
+    def handler_failed(self, item: object, error: Exception) -> None:
+        self._services.count("calls_failed")
+        self._report_limited(
+            ERROR, "the handler of a call failed", block=self._name, item=str(item), exc_info=error
+        )
+
+    def placement_failed(self, version: int, error: Exception) -> None:
+        self._services.count("work_failures")
+        log.report(ERROR, "a placement failed and is asked for again", version=version, exc_info=error)
+
+    def placement_hung(self, version: int) -> None:
+        self._services.count("work_failures")
+        log.report(
+            WARNING,
+            "the placement of an outdated view takes too long and is given up",
+            block=self._name,
+            version=version,
+            seconds=self._block.job.hung_after,
+        )
+
+    def drain_failed(self, item: object, error: Exception) -> None:
+        self._services.count("work_failures")
+        self._report_limited(ERROR, "a drain has failed", block=self._name, item=str(item), exc_info=error)
+
+    def drain_cut(self, item: object, *, timed_out: bool) -> None:
+        self._services.count("drains_cut")
+        seconds = self._block.job.handoff_timeout
+        reason = f"handoff_timeout is {seconds:g} s" if timed_out else "the lease has ended"
+        if self._block.is_exit_overdue and not timed_out:
+            reason = "the member must leave now; exit_timeout limits an urgent exit"
+        self._report_limited(
+            WARNING, "a drain was cut short", block=self._name, item=str(item), reason=reason
+        )
+
+    def save_failed(self, item: object, error: Exception) -> None:
+        self._services.count("work_failures")
+        self._services.count("handoffs_failed")
+        self._report_limited(
+            ERROR,
+            "save has failed, and the next owner gets no state",
+            block=self._name,
+            item=str(item),
+            exc_info=error,
+        )
+
+    def state_lost(self, item: object, reason: str) -> None:
+        self._services.count("handoffs_failed")
+        # all items of a block usually share the reason, as when its last member stops
+        if self._is_first(reason):
+            log.report(WARNING, "state was not handed off", block=self._name, item=str(item), reason=reason)
+
+    def lapsed(self) -> None:
+        self._services.count("lease_lapses")
+        if self._is_first("lapsed"):
+            self._services.call(self._log_lapse)  # finding the cause must not delay the interruption
+
+    def _log_lapse(self) -> None:
+        reason = self._services.lease.explain_lapse()
+        log.warning(
+            "exclusive work is interrupted until its lease is renewed", block=self._name, reason=reason
+        )
+
+    def overran(self, item: object) -> None:
+        job = self._block.job
+        if job.name.startswith(LOCKS_PREFIX):
+            return  # a late grantor does no harm: members refuse its session once they know the next one
+        if job.exclusive:
+            self._services.count("exclusive_overruns")
+            self._report_limited(
+                ERROR,
+                "exclusive work goes on after the lease has ended: another member may do the same",
+                block=self._name,
+                item=str(item),
+                run=repr(job.run or job.handle),
+            )
+        else:
+            log.report(
+                ERROR,
+                "a singleton was cancelled and does not end: it goes on after its term",
+                singleton=item,
+                run=repr(job.run),
+                grace=job.grace,
+            )
+
+    def _is_first(self, reason: str) -> bool:
+        """Return whether a reason is new since the last check."""
+        is_new = reason not in self._reasons
+        self._reasons.add(reason)
+        return is_new
+
+    def _report_limited(self, level: int, event: str, **fields: Any) -> bool:
+        """Report a problem of one item unless too many had it since the last check; return whether it did."""
+        self._messages[event] += 1
+        if self._messages[event] > MESSAGES:
+            return False
+        log.report(level, event, **fields)
+        return True
+
+    def _report_flood(self) -> None:
+        self._reasons.clear()
+        messages, self._messages = self._messages, Counter()
+        if left_out := sum(max(0, count - MESSAGES) for count in messages.values()):
+            log.report(
+                WARNING, "messages about further items were left out", block=self._name, records=left_out
+            )
+
+    # a hung event loop
+
+    def _ping(self) -> None:
+        """Check that the block's loop responds. This runs on the library's thread."""
+        block = self._block
+        if self._stopped or (self._unanswered == 0 and not block.call_soon(self._answer)):
+            return
+        self._unanswered += 1
+        if not block.hung and (self._unanswered - 1) * self._interval >= block.job.hung_after:
+            self._services.count("event_loop_hangs")
+            log.report(
+                ERROR,
+                "the event loop of a block does not respond: its work stands still",
+                block=self._name,
+                seconds=block.job.hung_after,
+                move_when_hung=block.job.move_when_hung,
+            )
+            self._set_hung(True)
+        self._services.call_later(self._interval, self._ping)
+
+    def _answer(self) -> None:
+        self._services.call(self._on_answer)
+        self._report_flood()
+        if not self._stopped and self._block.job.exclusive:
+            self._check()
+
+    def _on_answer(self) -> None:
+        self._unanswered = 0
+        if self._block.hung and not self._stopped:
+            log.report(WARNING, "the event loop of a block responds again", block=self._name)
+            self._set_hung(False)
+
+    def _set_hung(self, hung: bool) -> None:
+        block = self._block
+        block.hung = hung
+        block.services.report_hang(self, f"the event loop of {block.job} does not respond" if hung else None)
+        if block.job.move_when_hung:
+            block.announce()
+
+    # work without a worker
+
+    def _check(self) -> None:
+        """Warn once of each problem that lasts."""
+        block = self._block
+        grace = LEASE_GRACE + embargo_time(block.services.settings) / CHECK_INTERVAL
+        is_expected = block.paused or block.services.lease.is_warming_up
+        if self._lasts("lease", bool(block.owned) and not block.has_lease and not is_expected, grace):
+            reason = block.services.explain(
+                "this member has no lease",
+                "no majority answers, another cluster outranks this one, or members of an older release have "
+                "another settings.lease; busy voters do not answer either, nor those with a slow disk",
+            )
+            log.report(WARNING, "exclusive work waits for a lease", block=self._name, reason=reason)
+        if (view := block.view) is None:
+            return
+        if view is not self._checked[0]:
+            self._checked = view, _find_problems(block, view)
+        missing, other_lists, other_leases = self._checked[1]
+        if self._lasts("workers", bool(missing), GRACE):
+            reason = explain_no_owner(block.job, view)
+            log.report(WARNING, "items have no worker", block=self._name, items=missing, reason=reason)
+        if self._lasts("lists", bool(other_lists), GRACE):
+            log.report(
+                WARNING,
+                "members differ in their shards, so some may have no worker",
+                block=self._name,
+                differing=other_lists,
+            )
+        if self._lasts("leases", bool(other_leases), GRACE):
+            log.report(
+                WARNING,
+                "members differ in their lease, and all hold the shortest one",
+                block=self._name,
+                differing=other_leases,
+            )
+
+    def _lasts(self, problem: str, present: bool, grace: float) -> bool:
+        """Count a check, and return whether the problem has just outlasted the grace."""
+        checks = self._lasting[problem] = self._lasting.get(problem, 0) + 1 if present else 0
+        return checks == round(grace * CHECK_INTERVAL / self._interval)
+
+
+def _find_problems(block: BlockState[Any], view: View) -> tuple[str, str, str]:
+    """Name the items without an owner, the members with other shards, and the members with another lease."""
+    job, mine = block.job, block.offer
+    missing = _name(item for item, owner in block.table.items() if owner is None)
+    if mine is None:
+        return missing, "", ""
+    owners = set(block.table.values())
+    other_lists = (
+        endpoint
+        for endpoint in view.offers
+        if (offers := find_offers(view, endpoint, job.kind, job.name))
+        and not any((offer.items, offer.rule) == (mine.items, mine.rule) for offer in offers)
+        # unnamed blocks with rings of their own, such as one for each role, do not compete
+        and (endpoint in owners or any(offer.rule != mine.rule for offer in offers))
+    )
+    other_leases = (
+        f"{endpoint} ({offers[0].lease:g} s, not {mine.lease:g} s)"
+        for endpoint, offers in view.offers.items()
+        if offers[0].lease != mine.lease
+    )
+    return missing, _name(other_lists), _name(other_leases)
+
+
+def explain_no_owner(job: Job[Any], view: View) -> str:
+    """Return why a view may give an item to no member."""
+    if others := view.offering(job.kind, job.name).endpoints:
+        return f"none of {_name(others)} is eligible, or they have other shards than this member"
+    sick = [one for one in view.members if one.sick and find_offers(view, one.endpoint, job.kind, job.name)]
+    if sick:
+        return (
+            f"the members that offer {job} are sick: {_name(f'{one.endpoint} ({one.sick})' for one in sick)}"
+        )
+    return f"no member offers {job}"
+
+
+def _name(things: Iterable[object]) -> str:
+    names = list(map(str, things))
+    return ", ".join(names[:NAMED]) + (f" and {len(names) - NAMED} more" if len(names) > NAMED else "")

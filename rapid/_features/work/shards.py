@@ -1,0 +1,243 @@
+"""Share shards among the members, so that each shard runs on at most one member."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
+
+from xxhash import xxh3_64_intdigest
+
+from rapid._base.arguments import require_bool, require_whole
+from rapid._base.callables import as_async, require_function
+from rapid._features.work.assignment import Assignment, ByRing, fingerprint, sort_items
+from rapid._features.work.block import Block, read_lease
+from rapid._features.work.job import SUCCESSOR_GRACE, Job, choose_handoff_timeout
+from rapid._features.work.placed_changes import Place
+from rapid._features.work.signatures import require_work
+from rapid.cluster import Cluster
+from rapid.durations import Duration, to_seconds
+from rapid.errors import PlacementError, SettingsError
+from rapid.overlay.member import Member
+from rapid.views.hashing import HashRing, Key, RingKey, checked_keys, encode_key
+from rapid.views.token import FencingToken
+from rapid.views.view import View
+
+COUNT_LIMIT = 1_000_000
+"""The most shards that a number stands for."""
+
+
+class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with rapid.shards(...)
+    """Run functions for each shard that this member owns: ``async with rapid.shards(...) as block:``.
+
+    Each view gives each shard to one of the members that have entered a context of this name. The owner calls
+    ``restore``, then runs ``run`` and answers calls with ``handle``. **Each shard runs on at most one
+    member**, even when a member is cut off, stopped or slow, provided that the functions end when they are
+    cancelled and that clocks run at most 10 % fast or slow.
+
+    In a planned move (a member joins, leaves or ends its context), the owner finishes the calls in
+    flight, awaits ``drain``, cancels ``run``, awaits ``save`` and passes the state on. When a member fails,
+    its shards begin elsewhere 1.1 leases after its removal, without state. A member that
+    cannot reach a majority cancels all functions before the others begin.
+
+    All members must pass the same ``ring``, except for its ``identity``: where that differs, only the largest
+    group gets shards. A context with neither ``run`` nor ``handle`` owns no shards: it only looks up and
+    calls their owners.
+
+    Args:
+        cluster: The member, which must have started when the context is entered.
+        names: The shards, as strings, bytes, integers or tuples of these; or a number n, for the shards 0 to
+            n - 1; or an async function that returns the member of each shard in a view, such as
+            ``{"orders-1": "10.0.0.5:7400"}``. All members must get the same answer for the same view. Until
+            the answer comes, each member keeps its shards for as long as its lease lasts.
+        run: ``async def run(shard, token)`` does the work of a shard. The token is that of the newest view at
+            the call. If ``run`` returns, it is called again only after the member has lost and regained
+            either the shard or the quorum.
+        name: Identifies the context in the cluster. Contexts with different names are independent.
+        ring: Returns the ring of a view, such as ``lambda view: view.ring(role="worker")``.
+        even: Whether the members' numbers of shards differ by at most one. Weights are ignored then, and a
+            change of members moves more shards.
+        handle: ``async def handle(shard, payload: bytes, token) -> bytes`` answers :meth:`call`. Calls run
+            concurrently, also for one shard.
+        drain: ``async def drain(shard, token)`` finishes pending work while ``run`` still runs.
+        save: ``async def save(shard) -> bytes`` returns the state for the next owner: at most 64 MiB.
+        restore: ``async def restore(shard, state: bytes | None)`` runs before ``run`` and any call. The state
+            is what the directly preceding owner saved, or None. **This is not durability**: after a crash
+            the state is None.
+        handoff_timeout: Seconds that a moving shard has for its last calls and ``drain``, before they are
+            cancelled. ``save`` and the transfer of the state then get the same time. The default is 10 s, or
+            ``settings.lease`` if that is longer.
+        retry: Seconds before ``run``, ``restore`` or the placement function is retried after an exception.
+            The pause doubles with each failure, up to 32 times this value. With None, the exception cancels
+            the context and is raised from it.
+        move_after: After this many failures in a row, the shard moves to another member, and stays away until
+            this context ends. With None, a failing shard never moves.
+        hung_after: Seconds for which the event loop may be blocked before the member reports a hang, and
+            stops being ready.
+        move_when_hung: Whether a hang also moves the shards to other members. The code that blocks the loop
+            cannot be cancelled, so it may overlap with the next owner.
+        successor_timeout: Seconds for which the last owner of a shard keeps its saved state, waiting for
+            another member to enter the context. Set it to keep state through a reload. By default the owner
+            waits 1 s, and only if other members stay in the cluster.
+        cancel_tasks: Whether every task that the functions have started ends when the lease lapses or the
+            shard moves, and every task that their timers create later. By default only the tasks that they
+            wait for do, as in a task group. Other tasks keep running, because they may serve the whole
+            process, like those of a connection pool.
+
+    Raises:
+        SettingsError: An argument is not valid.
+        StateError: The context is entered before the member has started, a second time, or at the same time
+            as another context of its name.
+    """
+
+    _successor_grace = SUCCESSOR_GRACE
+    """Without ``successor_timeout``, the seconds that saved state waits while other members stay."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        names: Iterable[Key] | int | Place[Key],
+        run: Callable[[Key, FencingToken], Awaitable[object]] | None = None,
+        *,
+        name: str = "",
+        ring: Callable[[View], HashRing] = View.ring,
+        even: bool = False,
+        handle: Callable[[Key, bytes, FencingToken], Awaitable[bytes]] | None = None,
+        drain: Callable[[Key, FencingToken], Awaitable[object]] | None = None,
+        save: Callable[[Key], Awaitable[bytes | None]] | None = None,
+        restore: Callable[[Key, bytes | None], Awaitable[object]] | None = None,
+        handoff_timeout: Duration | None = None,
+        retry: Duration | None = 1.0,
+        move_after: int | None = None,
+        hung_after: Duration = 10.0,
+        move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
+        cancel_tasks: bool = False,
+    ) -> None:
+        lease = read_lease(cluster)
+        job = Job(
+            kind="shards",
+            name=name,
+            run=run,
+            handle=handle,
+            drain=drain,
+            save=save,
+            restore=restore,
+            lease=lease,
+            handoff_timeout=choose_handoff_timeout(handoff_timeout, lease),
+            successor_timeout=to_seconds("successor_timeout", successor_timeout),
+            successor_grace=self._successor_grace,
+            cancel_tasks=cancel_tasks,
+            retry=to_seconds("retry", retry),
+            move_after=move_after,
+            hung_after=to_seconds("hung_after", hung_after),
+            move_when_hung=move_when_hung,
+        )
+        require_work("shard", run=run, handle=handle, drain=drain, save=save, restore=restore)
+        instead = "a plain function that takes a view, such as lambda view: view.ring(role='worker')"
+        require_function("ring", ring, 1, instead, plain=True)
+        require_bool("even", even)
+        self._sorted: tuple[object, Sequence[Key]] = (None, ())
+        """The newest table of a placing function, and its shards in order."""
+        if callable(names):
+            for field, given in (("ring", ring is not View.ring), ("even", even), ("move_after", move_after)):
+                if given:
+                    raise SettingsError(
+                        field,
+                        f"a function that places the shards cannot be combined with {field}; give only one"
+                        " of them",
+                    )
+            require_function("names", names, 1, "an async function that takes a view")
+            super().__init__(cluster, job, as_async(names))
+            return
+        items = sort_items(_list_shards(names))
+        self._shards = frozenset(items)
+        # with these, the owner of a shard or the shard of a key depends on the whole list
+        rule = self._rule = fingerprint((even, items)) if even or isinstance(names, int) else ""
+        self._by_ring = ByRing[Key](ring, even=even)
+        super().__init__(cluster, job, Assignment("shards", name, items, self._by_ring, rule=rule))
+
+    @property
+    def running(self) -> tuple[Key, ...]:
+        """The shards for which ``run`` runs here or, without ``run``, for which this member takes calls."""
+        terms = () if self._supervisor is None else self._supervisor.running()
+        return tuple(dict.fromkeys(term.item for term in terms))
+
+    def owner(self, shard: Key) -> Member | None:
+        """Return the member to which the newest view gives a shard; None when no member can take it.
+
+        All members that hold this view give the same answer. The owner may still wait for its predecessor.
+
+        Raises:
+            PlacementError: The context has no such shard.
+        """
+        self._require_shard(shard)
+        return self._find_owner(shard)
+
+    def shard_of(self, key: RingKey) -> Key:
+        """Return the shard of a key: a str, bytes, an int, or a tuple of these.
+
+        The hash is fixed, and the order of ``names`` does not matter. Another set of shards remaps most keys.
+
+        Raises:
+            PlacementError: The context has no shards.
+        """
+        if isinstance(self._assignment, Assignment):
+            items = self._assignment.items
+        else:
+            if (table := self._require_entered().state.table) is not self._sorted[0]:
+                self._sorted = table, sort_items(list(table))
+            items = self._sorted[1]
+        if not items:
+            raise PlacementError(f"{self._job} has no shards, so {key!r} belongs to none")
+        return items[xxh3_64_intdigest(encode_key(key)) % len(items)]
+
+    async def call(
+        self,
+        shard: Key,
+        payload: bytes,
+        timeout: Duration | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
+    ) -> bytes:
+        """Run ``handle`` on the owner of a shard, and return its response.
+
+        If the shard is moving, the call waits and then goes to the new owner. A call that may have run is
+        never repeated.
+
+        Args:
+            shard: The shard.
+            payload: The request. It and the response may have 64 MiB each.
+            timeout: Seconds to wait; None for no timeout.
+
+        Raises:
+            NotExecuted: The handler did not run, so the call is safe to repeat. It is :class:`Overloaded`
+                when too many calls are in flight.
+            OutcomeUnknown: The handler may have run.
+            HandlerError: The handler raised an exception, or its response is too large.
+            TypeError: The payload is not bytes, a bytearray or a memoryview.
+            ValueError: The payload is too large.
+            PlacementError: The context has no such shard. A shard that the placement function never returned
+                may still appear, so its call waits.
+        """
+        self._require_shard(shard)
+        return await self._call(shard, payload, to_seconds("timeout", timeout))
+
+    def _prepare(self, view: View) -> None:
+        """Add the ring's ``identity`` to the rule, so that members with another one share no work."""
+        if isinstance(self._assignment, Assignment):
+            # the function may expect only members that take shards, or several of them
+            others, me = view.offering("shards", self._job.name), self._services.endpoint
+            takers = tuple(one for one in view.members if one in others or one.endpoint == me)
+            samples = [replace(view, members=takers), others] if self._job.works else [others, view]
+            if identity := self._by_ring.fix_identity(*samples):
+                self._assignment.rule = fingerprint((self._rule, identity))
+
+    def _require_shard(self, shard: Key) -> None:
+        # placed shards come and go
+        if isinstance(self._assignment, Assignment) and shard not in self._shards:
+            raise PlacementError(f"{shard!r} is not a shard of {self._job}; for a key use shard_of(key)")
+
+
+def _list_shards(names: Iterable[Key] | int) -> list[Key]:
+    if isinstance(names, int) and not isinstance(names, bool):
+        require_whole("names", names, 1, COUNT_LIMIT)
+        return list(range(names))  # type: ignore[arg-type]  # with a number, the shards are int
+    return list(dict.fromkeys(checked_keys(names, "names")))  # type: ignore[arg-type]  # it refuses a bool

@@ -1,0 +1,215 @@
+"""Run a function on the leader only, for as long as it is the leader."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from types import TracebackType
+from typing import Any
+
+from rapid._base.arguments import require_bool
+from rapid._base.callables import require_function
+from rapid._features.work.assignment import Assignment, Table
+from rapid._features.work.block import Block, read_lease
+from rapid._features.work.job import Job, choose_handoff_timeout
+from rapid._features.work.on_thread import OnThread
+from rapid._features.work.signatures import require_work
+from rapid._features.work.thread_calls import ThreadCalls
+from rapid.cluster import Cluster
+from rapid.durations import Duration, to_seconds
+from rapid.errors import StateError
+from rapid.overlay.member import Member
+from rapid.views.hashing import Where, require_where
+from rapid.views.token import FencingToken
+from rapid.views.view import View
+
+
+class _WithoutItem:
+    """Calls a singleton's function without the item, and is shown as that function."""
+
+    def __init__(self, function: Callable[..., Awaitable[Any]]) -> None:
+        self._function = function
+
+    def __call__(self, _: str, *arguments: object) -> Awaitable[Any]:
+        return self._function(*arguments)
+
+    def __repr__(self) -> str:
+        return repr(self._function)
+
+
+class _Run(_WithoutItem):
+    """Calls ``run``, and tracks the calls of the library that it moves to threads."""
+
+    def __init__(self, function: Callable[..., Awaitable[Any]], calls: ThreadCalls) -> None:
+        super().__init__(function)
+        self._calls = calls
+
+    def __call__(self, _: str, *arguments: Any) -> Awaitable[Any]:
+        self._calls.track(*arguments)
+        return self._function(*arguments)
+
+
+def _without_item(function: Any) -> Any:
+    return _WithoutItem(function) if callable(function) else function
+
+
+class singleton(Block[str]):  # noqa: N801 - it reads like a function: async with rapid.singleton(...)
+    """Run an async function on the leader only: ``async with rapid.singleton(cluster, run):``.
+
+    While this member is the leader of its newest view, the context runs ``run(token)`` as a task. That task
+    is cancelled as soon as the member cannot be sure that it leads: when another becomes the leader, when it
+    is evicted, leaves, is closed or moves to another cluster, when it has missed views, and when it loses its
+    quorum. ``run`` is called again when the member leads again. If ``run`` returns, it is not called again
+    until the member has lost and regained the lead.
+
+    **Without ``exclusive``, it may run on two members for a while.** A leader that is cut off does not know
+    yet of the new one; only a resource that checks the token rejects its writes. With ``exclusive=True``
+    it runs on at most one member, chosen among those that have entered the context, and it can take calls and
+    hand off state like one shard of :class:`rapid.shards`. Use :meth:`owner` to find that member.
+
+    Within one process, two calls of ``run`` never overlap. Readers and subscribers of ``cluster`` get the
+    change that cancels ``run`` only after it has ended, or after ``grace`` seconds, so that they can rely on
+    the work having stopped. They do not wait for a hand-off, and ``cluster.view`` does not wait at all.
+
+    Args:
+        cluster: The member, which must have started when the context is entered.
+        run: The async function. Its argument is the :class:`FencingToken` of the view in which the call
+            began: pass it to whatever ``run`` changes.
+        role: Only members with this ``role`` in their metadata are eligible; see :meth:`View.leader`.
+        where: Only members for which this returns True are eligible.
+        name: Each name has a leader of its own.
+        stop_on_quorum_lost: Whether ``run`` is cancelled when the quorum is lost.
+        retry: Seconds before ``run`` is called again after an exception, which is logged. The pause doubles
+            with each failure, up to 32 times this value. With None, the exception cancels the context and is
+            raised from it.
+        grace: Seconds that ``run`` may take to end once it is cancelled. With ``exclusive`` it has until the
+            lease ends.
+        exclusive: Whether ``run`` begins only when it runs nowhere else. When the leader fails, the next one
+            begins 1.1 leases after its removal. All members must pass the same value.
+        handle: ``async def handle(payload: bytes, token) -> bytes`` answers :meth:`call`. It needs
+            ``exclusive``, as do ``drain``, ``save``, ``restore``, ``move_after`` and ``move_when_hung``.
+        drain: ``async def drain(token)`` finishes pending work before a planned move. :class:`rapid.shards`
+            explains this argument and the following ones.
+        save: ``async def save() -> bytes`` returns the state for the next owner.
+        restore: ``async def restore(state: bytes | None)`` runs before ``run`` and any call.
+        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` then gets the same time.
+        move_after: The number of failures in a row after which the work moves to another member.
+        hung_after: Seconds for which the event loop may be blocked before the member stops being ready.
+        move_when_hung: Whether such a hang also moves the work to another member.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the context.
+        cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses or
+            the singleton moves, and so are the tasks that their timers create later.
+        oldest: Whether the eligible member that joined first leads, so that no joiner displaces it. Entering
+            the context announces this member's age. With ``exclusive``, members may differ in this option,
+            as in a rollout: only the larger group is eligible, and on a tie the one without ``oldest``.
+
+    Raises:
+        SettingsError: An argument is not valid.
+        StateError: The context is entered before the member has started, or a second time.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        run: Callable[[FencingToken], Awaitable[object]] | None = None,
+        *,
+        role: str | None = None,
+        where: Where | None = None,
+        name: str = "",
+        stop_on_quorum_lost: bool = True,
+        retry: Duration | None = 1.0,
+        grace: Duration = 5.0,
+        exclusive: bool = False,
+        handle: Callable[[bytes, FencingToken], Awaitable[bytes]] | None = None,
+        drain: Callable[[FencingToken], Awaitable[object]] | None = None,
+        save: Callable[[], Awaitable[bytes | None]] | None = None,
+        restore: Callable[[bytes | None], Awaitable[object]] | None = None,
+        handoff_timeout: Duration | None = None,
+        move_after: int | None = None,
+        hung_after: Duration = 10.0,
+        move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
+        cancel_tasks: bool = False,
+        oldest: bool = False,
+    ) -> None:
+        if not exclusive and handle is None:
+            require_function("run", run, 1, "an async function that takes a fencing token")
+        require_work(run=run, handle=handle, drain=drain, save=save, restore=restore)
+        require_where(where)
+        require_bool("oldest", oldest)
+        self._thread_calls = ThreadCalls()
+        lease = read_lease(cluster)
+        job: Job[str] = Job(
+            kind="singleton",
+            name=name,
+            run=_Run(run, self._thread_calls) if callable(run) else run,
+            handle=_without_item(handle),
+            drain=_without_item(drain),
+            save=_without_item(save),
+            restore=_without_item(restore),
+            lease=lease,
+            handoff_timeout=choose_handoff_timeout(handoff_timeout, lease),
+            successor_timeout=to_seconds("successor_timeout", successor_timeout),
+            cancel_tasks=cancel_tasks,
+            retry=to_seconds("retry", retry),
+            move_after=move_after,
+            hung_after=to_seconds("hung_after", hung_after),
+            move_when_hung=move_when_hung,
+            exclusive=exclusive,
+            stop_on_quorum_lost=stop_on_quorum_lost or exclusive,
+            grace=to_seconds("grace", grace),
+            abandons_run=not exclusive and isinstance(run, OnThread),
+        )
+        self._role = role
+        self._where = where
+        self._oldest = oldest
+        rule = "oldest" if oldest else ""
+        super().__init__(
+            cluster, job, Assignment("singleton", name, [name], self._elect, rule=rule, offered=exclusive)
+        )
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Hand off the work, and wait until its functions have ended."""
+        try:
+            await super().__aexit__(kind, error, trace)
+        finally:
+            await self._thread_calls.close()
+
+    @property
+    def token(self) -> FencingToken | None:
+        """The token that ``run`` was called with; None while it does not run."""
+        terms = () if self._supervisor is None else self._supervisor.running()
+        return next((term.token for term in terms), None)
+
+    def owner(self) -> Member | None:
+        """Return the member to which the newest view gives the work; None when no member is eligible."""
+        return self._find_owner(self._job.name)
+
+    async def call(
+        self,
+        payload: bytes,
+        timeout: Duration | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
+    ) -> bytes:
+        """Run ``handle`` on the owner, and return its response; as :meth:`rapid.shards.call`."""
+        return await self._call(self._job.name, payload, to_seconds("timeout", timeout))
+
+    def _prepare(self, view: View) -> None:
+        lease = self._services.lease
+        if self._oldest and self._job.works and not lease.age.is_announced:
+            me = view.member(self._services.endpoint)
+            lease.age.announce({} if me is None else me.metadata)
+            if not self._job.exclusive:  # otherwise the offer brings the mark along
+                lease.offer(self, None)
+
+    def _elect(self, view: View, items: Sequence[str]) -> Table[str]:
+        # members of 0.1.0 ignore the rule of an offer, and know only the default leader
+        oldest = self._oldest and (view.follows_offers or not self._job.exclusive)
+        try:
+            leader = view.leader(role=self._role, where=self._where, name=self._job.name, oldest=oldest)
+        except Exception:
+            raise
+        except BaseException as error:
+            # raised as it is, it would silently end the task, or the loop
+            raise StateError(f"{self._where!r} raised {error!r}") from error
+        return dict.fromkeys(items, None if leader is None else leader.endpoint)

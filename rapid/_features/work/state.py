@@ -1,0 +1,243 @@
+"""What one block knows: its view, its items, its lease and its offer."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections import deque
+from collections.abc import Callable, Hashable
+from concurrent.futures import Future
+from math import inf
+from typing import TYPE_CHECKING, Generic
+
+from rapid._base.concurrency.originals import RLock
+from rapid._features.work.assignment import Table, find_offers, item_hash, item_id
+from rapid._features.work.wakeup import Wakeup
+from rapid._member.runtime.services.lease_rules import Loss, Ownership
+from rapid.overlay.member import Member
+from rapid.views.hashing import Key
+
+if TYPE_CHECKING:
+    from rapid._features.work.job import Job
+    from rapid._member.runtime.services import Services
+    from rapid._member.runtime.services.lease_client import Block, Version
+    from rapid._member.runtime.services.lease_rules import LeaseRenewed, Offer
+    from rapid.overlay.member import Endpoint
+    from rapid.views.token import FencingToken
+    from rapid.views.view import View
+
+END_BEFORE = 0.1
+"""The part of a lease before its end at which functions are cancelled, so that they end in time."""
+DECLINED_LIMIT = 64
+"""The most items that a block moves away from this member because they keep failing."""
+TABLES_KEPT = 4
+"""Earlier tables in which a nested call looks for the member that still drains its item."""
+REMOVED_KEPT = 10_000
+"""The most items that a block remembers after a placing function has dropped them."""
+
+
+class BlockState(Generic[Key]):
+    """The state that the parts of a running block share. It belongs to the event loop that creates it.
+
+    ``ownership`` alone decides when an item may begin and when its lease ends. A singleton that is not
+    exclusive gives it an endless lease on each view.
+
+    Args:
+        services: The member.
+        holder: The block, as the member's lease knows it.
+        job: The functions and options of the block.
+        offer: What the block announces; None for a block that takes no items or needs no lease.
+    """
+
+    def __init__(self, services: Services, holder: Block, job: Job[Key], offer: Offer | None) -> None:
+        self.services = services
+        self.client = services.lease
+        self.job = job
+        self.offer = offer
+        self.clock = self.services.environment.clock
+        self.loop = asyncio.get_running_loop()
+        self.context = contextvars.copy_context()
+        self.view: View | None = None
+        """The newest view that was followed; None while this member is in none."""
+        self.token: FencingToken
+        """The token of the newest view that was followed."""
+        self.table: Table[Key] = {}
+        self.earlier_tables: deque[Table[Key]] = deque(maxlen=TABLES_KEPT)
+        """The tables before ``table``, the newest first."""
+        self.removed: dict[Key, None] = {}
+        """The items that an earlier table had, and ``table`` has not."""
+        self.owned: dict[bytes, Key] = {}
+        """The items that ``view`` gives to this member, by their names on the wire."""
+        self.paused = False
+        """Whether the quorum is lost."""
+        self.main: asyncio.Task[None] | None = None
+        """The block's own task. No function of the application runs on it."""
+        self.stopped = False
+        """Whether the block takes no more items."""
+        self.is_exit_overdue = False
+        """Whether the leaving member has no more time for the hand-off."""
+        self.hung = False
+        """Whether the event loop does not respond."""
+        self.job_hangs = False
+        """Whether the job of a schedule does not end. The member stays ready."""
+        self.margin = END_BEFORE * services.settings.lease
+        """Seconds before the end of the lease at which functions are cancelled."""
+        self.changed = Wakeup()
+        """Fires after each view and each renewal."""
+        self.ready = Wakeup()
+        """Fires after each view, and when a term takes calls."""
+        self.lock = RLock()
+        """Guards the ownership, which gets renewals on the library's thread and is read on any thread."""
+        self.ownership: Ownership[Key] = Ownership(services.settings.lease, self.client.inherited)
+        self._holder = holder
+        self._renewal: LeaseRenewed | None = None
+        self._granted = 0.0
+        self.last_owned: Version | None = None
+        """The last view that gave an item to this block."""
+
+    def call_soon(self, function: Callable[..., object], *arguments: object) -> bool:
+        """Schedule a function on the block's loop, and return whether that is still open. Thread-safe."""
+        try:
+            self.loop.call_soon_threadsafe(function, *arguments, context=self.context.copy())
+        except RuntimeError:
+            return False
+        return True
+
+    # views
+
+    def follow(
+        self, view: View, table: Table[Key], lose: Callable[[list[Key], Loss], None], *, skipped: bool
+    ) -> None:
+        """Take a view and its table. ``lose`` gets the lost items before any thread can see a later lease."""
+        job, endpoint = self.job, self.services.endpoint
+        me = view.member(endpoint)
+        works = job.works and not self.stopped and me is not None and me.node_id == self.services.node_id
+        items = [item for item, owner in table.items() if owner == endpoint] if works else []
+        handoffs = self._find_handoffs(view)
+        self._granted = 0.0 if me is None else min(job.handoff, handoffs.get(_process(me), 0.0))
+        losers = self._find_losers(table) if handoffs else ()
+        with self.lock:
+            self.ownership.duration = self.client.durations.longest
+            lost = self.ownership.follow(
+                view.cluster_id,
+                view.version,
+                items,
+                self.clock(),
+                skipped=skipped,
+                granted=self._granted,
+                handoffs=handoffs,
+                losers=losers,
+            )
+            lose(lost, self.ownership.loss)
+            if self.offer is None:
+                self.ownership.on_renewed(view.cluster_id, view.version, inf, settled=True)
+        self._remember(table)
+        self.view, self.token, self.table = view, view.token, table
+        self.owned = {item_id(item): item for item in items}
+        if items:
+            self.last_owned = view.cluster_id, view.version
+        self.ready.fire()
+
+    def _find_handoffs(self, view: View) -> dict[Hashable, float]:
+        """Return the hand-off time of each process that announces one for this block."""
+        handoffs: dict[Hashable, float] = {}
+        for endpoint in view.offers if view.follows_offers else ():
+            offers = find_offers(view, endpoint, self.job.kind, self.job.name)
+            if (seconds := max((one.handoff for one in offers), default=0)) and (
+                one := view.member(endpoint)
+            ):
+                handoffs[_process(one)] = seconds
+        return handoffs
+
+    def _find_losers(self, table: Table[Key]) -> list[Member] | None:
+        """Return the processes from which a table takes items; None when a former owner is unknown."""
+        view, before = self.view, self.table
+        if view is None:
+            return None
+        if table is before:
+            return []
+        former: dict[Endpoint | None, None] = {
+            before.get(item): None for item, owner in table.items() if owner != before.get(item)
+        }
+        if None in former:
+            return None
+        return [_process(one) for endpoint in former if endpoint and (one := view.member(endpoint))]
+
+    def _remember(self, table: Table[Key]) -> None:
+        """Keep what calls need to know of the table that this one replaces."""
+        if table is self.table or table == self.table:
+            return
+        self.earlier_tables.appendleft(self.table)
+        known = [item for item in (*self.removed, *self.table) if item not in table]
+        self.removed = dict.fromkeys(known[-REMOVED_KEPT:])
+
+    def lose_all(self, lose: Callable[[list[Key], Loss], None]) -> None:
+        """Give up all items. While this member is in a view, they keep their time for a hand-off."""
+        with self.lock:
+            lost = self.ownership.lose_all(0.0 if self.view is None else self._granted)
+            lose(lost, self.ownership.loss)
+        self.owned = {}
+        self.ready.fire()
+        self.changed.fire()
+
+    # the lease
+
+    def renew(self, event: LeaseRenewed) -> None:
+        """Take a lease, on the library's thread: it counts at once, even while the block's loop is busy."""
+        with self.lock:
+            self.ownership.on_renewed(
+                str(event.cluster_id), event.version, event.until, settled=event.settled
+            )
+            self._renewal = event
+
+    @property
+    def renewal(self) -> LeaseRenewed | None:
+        """The newest lease, if it is on ``view`` or a later version."""
+        event, view = self._renewal, self.view
+        if event is None or view is None or str(event.cluster_id) != view.cluster_id:
+            return None
+        return event if event.version >= view.version else None
+
+    @property
+    def has_lease(self) -> bool:
+        """Whether the lease lasts long enough to work."""
+        return self.clock() < self.ownership.until - self.margin
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether this member expects neither views nor leases."""
+        return self.view is None or self.paused or self.services.closed
+
+    # the offer
+
+    def announce(self) -> Future[View]:
+        """Announce the present offer. An inactive one stays only to announce its hand-off time."""
+        offer = self.offer
+        assert offer is not None, "only exclusive work is announced"
+        stays = (offer.active or offer.handoff > 0) and not (self.hung and self.job.move_when_hung)
+        return self.client.offer(self._holder, offer if stays else None)
+
+    def decline(self, item: Key) -> bool:
+        """Ask the views to give an item to another member, and return whether the offer had room for it."""
+        offer, number = self.offer, item_hash(item)
+        assert offer is not None, "only exclusive work moves"
+        if number not in offer.declined:
+            if len(offer.declined) >= DECLINED_LIMIT:
+                return False
+            self.offer = offer._replace(declined=(*offer.declined, number))
+            self.announce()
+        return True
+
+    @property
+    def has_twin(self) -> bool:
+        """Whether this member runs another block that other members cannot tell from this one."""
+        mine = self.offer
+        others = self.client.find_blocks(self.job.kind, self.job.name).items()
+        return mine is not None and any(
+            block is not self._holder and other.items == mine.items for block, other in others
+        )
+
+
+def _process(member: Member) -> Member:
+    """Return a member without the attributes that an update changes."""
+    return Member(member.endpoint, member.node_id)

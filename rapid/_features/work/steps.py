@@ -1,0 +1,497 @@
+"""Lets a guard look at a task before and after each of its steps, whoever has created the task.
+
+asyncio schedules every step with ``loop.call_soon(step, context=...)``, and a task inherits its context from
+its creator, also through callbacks. So the loop gets a ``call_soon`` that looks for guards in that context.
+The task factory and the coroutines stay as they are, and other callbacks and timers cost one look-up.
+
+This module holds all that the guards assume of asyncio and anyio beyond their documentation.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+from collections.abc import Callable, Coroutine, Generator, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import Context, ContextVar, copy_context
+from functools import cache, partial
+from logging import WARNING
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any, Protocol, TypeVar, cast
+from weakref import WeakSet, finalize, ref
+
+from rapid._base.log import log
+from rapid._features.work import greenlets
+from rapid._member.runtime.services import Services
+from rapid.errors import LeaseLost, StateError
+
+Result = TypeVar("Result")
+Task = asyncio.Task[Any]
+
+_AWAITED = {CoroutineType: "cr_await", GeneratorType: "gi_yieldfrom", AsyncGeneratorType: "ag_await"}
+_FRAME = {CoroutineType: "cr_frame", GeneratorType: "gi_frame", AsyncGeneratorType: "ag_frame"}
+_PLUMBING = ("asyncio.tasks", "asyncio.taskgroups", "asyncio.base_events", "anyio.", "rapid.testing.engine.")
+"""Modules that create tasks on behalf of their callers."""
+_ANYIO_BACKEND = "anyio._backends._asyncio"
+
+
+class StepGuard(Protocol):
+    """Decides on the steps of the tasks that have it in their context."""
+
+    is_closed: bool
+    is_gone: bool
+    """Whether it is closed, and has no interest in any further task."""
+    is_cancelling: bool
+    """Whether the running code passes on a cancellation of the work."""
+    marks_timers: bool
+    """Whether to put it into :data:`timers`."""
+
+    def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
+        """Take note of a task, and return whether to be asked about its steps."""
+
+    def admit(self, task: Task, step: Step) -> bool:
+        """Return whether the step runs now. Otherwise the guard must retry it later."""
+
+    def review(self, task: Task) -> None:
+        """Look at a task whose step has just run."""
+
+    def pass_cancellation(self, task: Task, cancel: Callable[[], bool]) -> bool:
+        """Surround a call of ``cancel()`` on a tapped task."""
+
+    def run_cancelling(self, function: Callable[..., Result], *args: Any) -> Result:
+        """Call a function with ``is_cancelling`` set."""
+
+    @property
+    def allows_eager_start(self) -> bool: ...
+
+    @property
+    def may_cancel(self) -> bool:
+        """Whether it may still have to cancel a task."""
+
+
+guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.guards", default=())
+"""The guards of the present task, the outermost first."""
+timers: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.timers", default=())
+"""The guards whose work has set the timer from which the present context descends."""
+
+
+def drop_guard(guard: StepGuard) -> None:
+    """Remove a guard from the present context."""
+    # not by a token: locks may be released in any order, and a dropped coroutine ends in any context
+    found = guards.get()
+    guards.set(() if found == (guard,) else tuple(other for other in found if other is not guard))
+
+
+@contextmanager
+def unguarded() -> Iterator[None]:
+    """Keep the tasks and contexts that the library creates in here out of the surrounding work."""
+    token = guards.set(())
+    try:
+        yield
+    finally:
+        guards.reset(token)
+
+
+def start_task(
+    loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Result], context: Context | None = None
+) -> asyncio.Task[Result]:
+    """Create a task of the library. It begins in a later turn of the loop, also under an eager factory."""
+    if context is None:
+        with unguarded():
+            context = copy_context()
+    return _create_lazily(loop, loop.create_task, coroutine, context=context)
+
+
+def intercept_steps(loop: asyncio.AbstractEventLoop, member: Services | None = None) -> _Gate:
+    """Have the steps on a loop pass their guards, at least until the member has closed.
+
+    Raises:
+        StateError: This interpreter or loop was found to run tasks differently, so no guard would work.
+    """
+    if not hasattr(loop, "__dict__"):
+        problem = "its methods cannot be replaced"
+    else:
+        if (gate := vars(loop).get("_rapid_gate")) is None:
+            gate = vars(loop)["_rapid_gate"] = _Gate(loop)
+        if member is not None:
+            gate.keep_for(member)
+        if not (problem := gate.problem):
+            return cast("_Gate", gate)
+    raise StateError(
+        f"exclusive work cannot be guarded on {type(loop).__name__} of Python {sys.version.split()[0]}: "
+        f"{problem}; use CPython with asyncio's event loop or uvloop"
+    )
+
+
+class _Gate:
+    """Replaces the methods with which one loop schedules callbacks and creates tasks.
+
+    It restores them when its members have closed, and no guard may have to cancel a task.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._call_soon, self._create_task = loop.call_soon, loop.create_task
+        self._patches = {
+            "call_soon": self.call_soon,
+            "create_task": self.create_task,
+            "call_at": _mark_timers(loop.call_at),
+            "call_later": _mark_timers(loop.call_later),
+        }
+        self._replaced = {name: vars(loop)[name] for name in self._patches if name in vars(loop)}
+        vars(loop).update(self._patches)
+        self._members: set[Services] = set()
+        self._is_retired = False
+        self.guards: WeakSet[StepGuard] = WeakSet()
+        self.problem = ""
+        probe, context = _Probe(), copy_context()
+        context.run(guards.set, (cast("StepGuard", probe),))
+        self._probing = start_task(loop, self._check(probe), context)
+
+    def keep_for(self, member: Services) -> None:
+        if member not in self._members:
+            self._members.add(member)
+            member.after_close(partial(_review_soon, ref(self)))
+
+    def on_guard_closed(self) -> None:
+        if self._is_retired:
+            _review_soon(ref(self))
+
+    def review(self) -> None:
+        """Restore the loop's methods, unless they are needed, or another library has wrapped them since."""
+        self._members = {member for member in self._members if not member.closed}
+        self._is_retired, own = not self._members, vars(self._loop)
+        if self._members or any(own.get(name) is not patch for name, patch in self._patches.items()):
+            return
+        if (guard := next((one for one in self.guards if one.may_cancel), None)) is not None:
+            finalize(guard, _review_soon, ref(self)).atexit = False  # then no context has it any more
+            return
+        for name in (*self._patches, "_rapid_gate"):
+            del own[name]
+        own.update(self._replaced)
+
+    def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any:
+        if context is not None and (found := context.get(guards)) and (found[1:] or not found[0].is_gone):
+            task: Any = getattr(callback, "__self__", None)
+            # the methods that take a step are hidden, unlike `task.cancel`
+            if hasattr(task, "uncancel") and not hasattr(task, getattr(callback, "__name__", "")):
+                # only a wake-up has an argument: the future that was awaited
+                watching = [one for one in found if one.watches(task, context, is_being_created=not args)]
+                if watching:
+                    callback = Step(task, callback, context, watching)
+            else:  # the callback of a cancelled future may cancel a task, or start one to abort a query
+                for guard in found:
+                    if guard.is_cancelling:
+                        callback = partial(guard.run_cancelling, callback)
+        return self._call_soon(callback, *args, context=context)
+
+    def create_task(self, coro: Any, **options: Any) -> Task:
+        """Show the guards a task that starts eagerly, because its first step passes no ``call_soon``."""
+        if self._loop.get_task_factory() is None and not options.get("eager_start"):
+            return self._create_task(coro, **options)
+        if (context := options.get("context")) is None:
+            context = copy_context()
+        if not (found := context.get(guards)):
+            return self._create_task(coro, **options)
+        if not asyncio.iscoroutine(coro) or all(guard.allows_eager_start for guard in found):
+            task: Task = self._create_task(coro, **options)
+        else:
+            task = _create_lazily(self._loop, self._create_task, coro, **options)
+        if not task.done():
+            for guard in found:
+                guard.watches(task, context, is_being_created=True)
+        return task
+
+    async def _check(self, probe: _Probe) -> None:
+        """Try each assumption once, which takes three turns of the loop."""
+        task, before = asyncio.current_task(), probe.steps
+        future: Any = self._loop.create_future()
+        assert task is not None, "this is a task"
+        tap(task, cast("StepGuard", probe))
+        untap(task, cast("StepGuard", probe))
+        _find_aborting_host(asyncio.TaskGroup())
+        await asyncio.sleep(0)
+        future.cancel = lambda msg=None: future.done() or future.set_result(None)
+        self._loop.call_soon(task.cancel)
+        with suppress(asyncio.CancelledError):
+            await future
+        if not before or probe.steps != before + 2:
+            self.problem = "its tasks take steps that do not pass loop.call_soon()"
+        elif future.cancelled():
+            self.problem = "a task does not call cancel() on the future that it awaits"
+        elif not _finds_clean_up():
+            self.problem = "a coroutine does not show which exception it handles"
+
+
+def _review_soon(find: Callable[[], _Gate | None]) -> None:
+    if (gate := find()) is not None:
+        with suppress(RuntimeError):  # the loop is closed
+            gate._loop.call_soon_threadsafe(gate.review, context=Context())
+
+
+def _mark_timers(schedule: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap ``call_at`` or ``call_later``, so that the context of a timer tells whose it is."""
+
+    def call(*args: Any, context: Context | None = None, **options: Any) -> Any:
+        found = guards.get() if context is None else ()
+        if found and (marking := tuple(one for one in found if one.marks_timers and not one.is_closed)):
+            context = copy_context()
+            context.run(timers.set, marking)
+        return schedule(*args, context=context, **options)
+
+    return call
+
+
+class Step:
+    """One step of a task. Like the step itself, it names the task for asyncio's debug mode."""
+
+    __slots__ = ("__self__", "_args", "_callback", "_guards", "context")
+
+    def __init__(
+        self, task: Task, callback: Callable[..., object], context: Context, guards: list[StepGuard]
+    ) -> None:
+        self.__self__ = task
+        self._callback = callback
+        self.context = context
+        self._guards = guards
+
+    def __call__(self, *args: Any) -> None:
+        task, self._args = self.__self__, args
+        for guard in self._guards:
+            if not guard.admit(task, self):
+                return
+        try:
+            if task.cancelling():
+                greenlets.run_step(task, self._callback, *args)
+            else:
+                self._callback(*args)
+        finally:
+            for guard in self._guards:
+                guard.review(task)
+
+    def retry(self) -> None:
+        """Schedule the step again, past all of its guards."""
+        self.__self__.get_loop().call_soon(self._callback, *self._args, context=self.context)
+
+
+class _Tap:
+    """Replaces ``cancel`` of one task, because asyncio does not record who has cancelled it."""
+
+    def __init__(self, task: Task) -> None:
+        self._task = task
+        self.guards: dict[StepGuard, None] = {}
+
+    def __call__(self, msg: object = None) -> bool:
+        cancel = partial(type(self._task).cancel, self._task, msg)
+        for guard in self.guards:
+            cancel = partial(guard.pass_cancellation, self._task, cancel)
+        return cancel()
+
+
+def tap(task: Any, guard: StepGuard) -> None:
+    """Have the cancellations of a task pass a guard, until :func:`untap`."""
+    if not isinstance(found := task.cancel, _Tap):
+        try:
+            found = task.cancel = _Tap(task)
+        except AttributeError:
+            _report_unknown_asyncio(f"cancel() of a {type(task).__name__} cannot be replaced")
+            return
+    found.guards[guard] = None
+
+
+def untap(task: Any, guard: StepGuard) -> None:
+    if isinstance(found := task.cancel, _Tap):
+        found.guards.pop(guard, None)
+        if not found.guards:
+            del task.cancel
+
+
+class _Probe:
+    """A guard that counts steps."""
+
+    steps = 0
+    allows_eager_start = True
+    is_closed = is_gone = is_cancelling = marks_timers = False
+
+    def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
+        return True
+
+    def admit(self, task: Task, step: Step) -> bool:
+        self.steps += 1
+        return True
+
+    def review(self, task: Task) -> None:
+        pass
+
+
+class _Deferred(Coroutine[Any, Any, Result]):
+    """Takes no step while its task is being created."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, Result]) -> None:
+        self.coroutine = coroutine
+        self.is_created = False
+
+    def send(self, value: Any = None) -> Any:
+        return self.coroutine.send(value) if self.is_created else None
+
+    def throw(self, *error: Any) -> Any:
+        return self.coroutine.throw(*error)
+
+    def close(self) -> None:
+        self.coroutine.close()
+
+    __next__ = send
+
+    def __await__(self) -> Generator[Any, Any, Result]:
+        return self  # it has all methods of a generator
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.coroutine, name)  # for the repr of a task, debuggers and anyio
+
+
+def _create_lazily(
+    loop: asyncio.AbstractEventLoop,
+    create: Callable[..., asyncio.Task[Result]],
+    coroutine: Coroutine[Any, Any, Result],
+    **options: Any,
+) -> asyncio.Task[Result]:
+    if loop.get_task_factory() is None and not options.get("eager_start"):
+        return create(coroutine, **options)
+    task = create(deferred := _Deferred(coroutine), **options)
+    deferred.is_created = True
+    return task
+
+
+def find_creator() -> tuple[str, asyncio.TaskGroup | None]:
+    """Return the file and line of the code that is creating a task, and the task's group."""
+    frame, group = sys._getframe(2), None  # the caller is a guard
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith((__name__, *_PLUMBING)):
+        if frame.f_globals["__name__"] == "asyncio.taskgroups":
+            group = frame.f_locals.get("self")
+        elif frame.f_globals["__name__"].startswith("anyio.") and _ANYIO_BACKEND not in sys.modules:
+            _report_unknown_anyio(f"it has no module {_ANYIO_BACKEND}")
+        frame = frame.f_back
+    if frame.f_globals.get("__name__") in ("asyncio.events", "asyncio.runners") or not frame.f_back:
+        return "a callback or a thread", group
+    return f"{frame.f_code.co_filename}:{frame.f_lineno}", group
+
+
+def is_cancellation(error: object, before: BaseException | None = None) -> bool:
+    """Return whether an error ends exclusive work, or was raised while such an error was handled.
+
+    ``before`` was being handled when the work began, and does not count.
+    """
+    timed_out = False
+    while isinstance(error, BaseException) and error is not before:
+        # a timeout has used up the cancellation that caused it
+        if isinstance(error, LeaseLost) or (isinstance(error, asyncio.CancelledError) and not timed_out):
+            return True
+        if isinstance(error, BaseExceptionGroup) and any(map(is_cancellation, error.exceptions)):
+            return True
+        timed_out, error = isinstance(error, TimeoutError), error.__context__
+    return False
+
+
+def is_cleaning_up(coroutine: object, before: BaseException | None = None) -> bool:
+    """Return whether a suspended coroutine handles a cancellation, in ``finally``, ``except`` or ``with``.
+
+    ``sys.exception()`` answers that only from the inside. The garbage collector gets the same exception as
+    the last thing that a coroutine refers to, after those of any handlers around it.
+    """
+    for link in _follow_awaits(coroutine):
+        referents = gc.get_referents(link)
+        handles_an_error = bool(referents) and isinstance(referents[-1], BaseException)
+        # a task group that is cancelled while it waits keeps the error in a variable, and raises it later
+        name = link.__qualname__
+        is_exit = name.endswith("__aexit__") or name.startswith("TaskGroup.")  # it may call a helper for that
+        if (handles_an_error or is_exit) and any(is_cancellation(one, before) for one in referents):
+            return True
+    return False
+
+
+def find_position(task: Task) -> str:
+    """Return the file, line and function of each await of a suspended task, without the plumbing."""
+    awaits = []
+    for link in _follow_awaits(task.get_coro()):
+        frame = getattr(link, _FRAME[type(link)])
+        if frame and not frame.f_globals.get("__name__", "").startswith(
+            ("asyncio.", "rapid._features.work.")
+        ):
+            awaits.append(f"{frame.f_code.co_filename}:{frame.f_lineno} in {link.__qualname__}")
+    return " > ".join(awaits) or "unknown"
+
+
+def _follow_awaits(link: Any) -> Iterator[Any]:
+    """Yield a suspended coroutine, then the one that it awaits, and so on."""
+    while link is not None:
+        while isinstance(link, _Deferred):
+            link = link.coroutine
+        if (awaited := _AWAITED.get(type(link))) is None:  # a wrapper, as that of `__await__` or `anext`
+            inner = next((one for one in gc.get_referents(link) if type(one) in _AWAITED), None)
+            link = getattr(link, "cr_await", None) if inner is None else inner
+        else:
+            yield link
+            link = getattr(link, awaited)
+
+
+def _finds_clean_up() -> bool:
+    async def swallow() -> None:
+        try:
+            await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            await asyncio.sleep(0)
+        await asyncio.sleep(0)
+
+    coroutine = swallow()
+    steps = [partial(coroutine.send, None), partial(coroutine.throw, asyncio.CancelledError())]
+    found = [step() or is_cleaning_up(coroutine) for step in (*steps, steps[0])]
+    coroutine.close()
+    return found == [False, True, False]
+
+
+def find_cancelling_hosts(task: Task, group: Any) -> Iterator[Task]:
+    """Yield the hosts of the cancelled groups around a task, which may not call its ``cancel()``.
+
+    asyncio does so only once, perhaps for an earlier error. anyio spares a task that is shielded or due.
+    """
+    if group is not None and (host := _find_aborting_host(group)) is not None:
+        yield host
+    if (backend := sys.modules.get(_ANYIO_BACKEND)) is None:
+        return
+    try:
+        state = backend._task_states.get(task)
+        scope = None if state is None else state.cancel_scope
+        while scope is not None:
+            if scope.cancel_called:
+                yield scope._host_task
+            scope = scope._parent_scope
+    except AttributeError as error:
+        _report_unknown_anyio(str(error))
+
+
+def _find_aborting_host(group: Any) -> Task | None:
+    try:
+        host: Task | None = group._parent_task
+        return host if group._aborting else None
+    except AttributeError as error:
+        _report_unknown_asyncio(str(error))
+        return None
+
+
+@cache
+def _report_unknown_asyncio(reason: str) -> None:
+    log.report(
+        WARNING,
+        "the tasks of this asyncio cannot be fully guarded: they may take a step without a lease",
+        reason=reason,
+    )
+
+
+@cache
+def _report_unknown_anyio(reason: str) -> None:
+    log.report(
+        WARNING,
+        "the task groups of this anyio cannot be guarded: their tasks may take a step without a lease",
+        reason=reason,
+    )

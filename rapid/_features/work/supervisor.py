@@ -1,0 +1,520 @@
+"""Follows the views for one block, and keeps a term for each item that they give to this member."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Collection, Coroutine
+from concurrent.futures import Future
+from itertools import islice
+from math import inf
+from typing import TYPE_CHECKING, Any, Generic
+
+from rapid._base.concurrency.futures import uncancellable_future
+from rapid._base.concurrency.tasks import shield_from_anyio
+from rapid._base.log import log
+from rapid._features.work.assignment import Assignment, item_id
+from rapid._features.work.handlers import Handlers
+from rapid._features.work.handoff import HandOff
+from rapid._features.work.holders import Holders
+from rapid._features.work.job import PATIENCE
+from rapid._features.work.placed_changes import Place, PlacedChanges
+from rapid._features.work.reporter import Reporter
+from rapid._features.work.state import END_BEFORE, BlockState
+from rapid._features.work.steps import intercept_steps, start_task
+from rapid._features.work.term import Term
+from rapid._features.work.transfer import Reply, Transfers
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.kept_items import Kept
+from rapid._member.runtime.services.lease_rules import GOES_ON, Loss, Offer
+from rapid.errors import MetadataError
+from rapid.views.hashing import Key
+from rapid.views.view import (
+    Evicted,
+    OtherClusterFound,
+    QuorumLost,
+    QuorumRestored,
+    RejoinFailed,
+    View,
+    ViewChange,
+    ViewGap,
+)
+from rapid.views.work_status import SAMPLE, WorkStatus
+
+if TYPE_CHECKING:
+    from rapid import Changes
+    from rapid._features.work.job import Job
+    from rapid._member.runtime.services import Services
+    from rapid._member.runtime.services.lease_rules import LeaseRenewed
+    from rapid.overlay.member import Endpoint
+
+STARTS_AT_ONCE = 500
+"""Terms that start, move or close in one turn of the event loop."""
+
+
+class Supervisor(Generic[Key]):
+    """Runs one block from :meth:`enter` to :meth:`exit`, on the event loop that creates it.
+
+    Args:
+        services: The member.
+        job: The functions and options of the block.
+        assignment: The owners of the items, or the function that places them.
+        offer: What the block announces; None for a block that takes no items or needs no lease.
+    """
+
+    def __init__(
+        self,
+        services: Services,
+        job: Job[Key],
+        assignment: Assignment[Key] | Place[Key],
+        offer: Offer | None,
+    ) -> None:
+        self.state = state = BlockState(services, self, job, offer)
+        self._client = services.lease
+        self._job = job
+        self._assignment = assignment
+        self._reporter = Reporter(state)
+        self._transfers = Transfers(state, self._receive)
+        self._handoff = HandOff(state, self._reporter, self._transfers)
+        self._holders = Holders(state, self._advance)
+        self._terms: dict[Key, Term[Key]] = {}
+        self._ending: dict[Term[Key], None] = {}
+        """The terms of lost items. No view is released until they have ended."""
+        self._last_ending: dict[bytes, Term[Key]] = {}
+        self._just_lost: list[Term[Key]] = []
+        self._starting: deque[Key] = deque()
+        self._timer: asyncio.TimerHandle | None = None
+        self._helpers: dict[asyncio.Task[None], None] = {}
+        self._retiring: asyncio.Future[float] = state.loop.create_future()
+        """Resolves when the block begins to end, with the seconds to wait for the others' agreement."""
+        self._leaves = False
+        self._retired: Future[None] = uncancellable_future()
+        self.ended: Future[None] = uncancellable_future()
+        """Done when no function runs any more, and the member has forgotten the block."""
+        self.is_abandoned = False
+        """Whether :meth:`exit` was cancelled, and so may return while the work still cleans up."""
+        self._failure: BaseException | None = None
+        self._body = asyncio.current_task()
+        """The task that entered the block, until it exits."""
+        self._earlier_cancellations = 0 if self._body is None else self._body.cancelling()
+
+    def enter(self) -> None:
+        """Announce the offer and begin to follow the views."""
+        state, client, assignment = self.state, self._client, self._assignment
+        if self.offer is not None:
+            # now, so that the loop has been tried when the work begins
+            intercept_steps(state.loop, state.services)
+        handlers = Handlers(state, self._reporter, self._terms, self._last_ending)
+        self._served = [self._transfers.serve(), handlers.serve()]
+        self._changes: Changes | PlacedChanges[Key] = state.services.changes(first=True)
+        if not isinstance(assignment, Assignment):
+            self._changes = PlacedChanges(self._changes, assignment, self._job, self._reporter)
+        client.register_block(self)
+        if self.offer is not None:
+            client.acquire(self)
+            state.announce().add_done_callback(self._check_announcement)
+        self._reporter.start()
+        self._main = state.main = start_task(state.loop, self._run())
+
+    async def exit(self, error: BaseException | None) -> None:
+        """Hand off all items, wait until their functions have ended, and raise the block's failure."""
+        body, self._body = self._body, None
+        interrupted = isinstance(error, asyncio.CancelledError)
+        if self._failure is not None and body is not None and body.uncancel() > self._earlier_cancellations:
+            interrupted = False  # the application has cancelled it as well
+        self._begin_retiring(hurry=error is not None)
+        try:
+            with shield_from_anyio(error):
+                await asyncio.wait([self._main])
+        except asyncio.CancelledError:
+            self._client.hurried = error is not None
+            self.is_abandoned = True
+            self._main.cancel()
+            await asyncio.wait([self._main])
+            raise
+        if not self._main.cancelled():
+            self._main.result()
+        if self._failure is not None:
+            if error is None or interrupted:
+                raise self._failure from self._failure.__cause__
+            log.error("a singleton failed while its block did", exc_info=self._failure)
+
+    def _fail(self, error: BaseException) -> None:
+        """End the block, which raises the error."""
+        if self._failure is None:
+            self._failure = error
+            if self._body is not None:
+                self._body.cancel()
+            self._begin_retiring()
+
+    def _check_announcement(self, announced: Future[View]) -> None:
+        if isinstance(error := announced.exception(), MetadataError):
+            self.state.call_soon(self._fail, MetadataError(f"no room to announce {self._job}: {error}"))
+
+    # for the member, on any thread
+
+    @property
+    def offer(self) -> Offer | None:
+        """What the block announces."""
+        return self.state.offer
+
+    def on_renewed(self, event: LeaseRenewed) -> None:
+        """Take a lease."""
+        self.state.renew(event)
+        self.state.call_soon(self._advance)
+
+    def kept(self) -> Kept:
+        """Return the lost items whose terms have not ended."""
+        with self.state.lock:
+            (cluster_id, version), ending = self.state.ownership.followed, self._ending.copy()
+        return Kept(str(cluster_id), version, [item_id(term.item) for term in ending])
+
+    def retire(self) -> Future[None]:
+        """Hand off all items because the member leaves. The future is done afterwards."""
+        self._leaves = True
+        if not self.state.call_soon(self._begin_retiring):
+            self._set_retired()
+        return self._retired
+
+    def cancel_work(self) -> None:
+        """Cancel the functions and drains that still run. ``save`` goes on while the lease lasts."""
+
+        def interrupt() -> None:
+            self.state.is_exit_overdue = True
+            for term in (*self._terms.values(), *self._ending):
+                if term.started:
+                    term.interrupt()
+
+        self.state.call_soon(interrupt)
+
+    def running(self) -> list[Term[Key]]:
+        """Return the terms whose work runs, including those that are ending."""
+        if self.state.services.environment.is_dead:
+            return []
+        return [term for term in (*self._terms.copy().values(), *self._ending.copy()) if term.running]
+
+    def status(self) -> WorkStatus:
+        """Return the status of the block."""
+        state, running, now = self.state, self.running(), self.state.clock()
+        return WorkStatus(
+            kind=self._job.kind,
+            name=self._job.name,
+            items=len(state.table),
+            owned=len(state.owned),
+            running=len(running),
+            sample=tuple(str(term.item) for term in islice(running, SAMPLE)),
+            unassigned=list(state.table.values()).count(None),
+            failing=sum(term.failing_until > now for term in self._terms.copy().values()),
+            hung=state.hung or state.job_hangs,
+        )
+
+    # the start of terms
+
+    async def _follow(self) -> None:
+        """Begin and end terms as the changes require. Other readers wait until this asks for the next."""
+        state = self.state
+        async for change in self._changes:
+            match change:
+                case ViewChange(view=view):
+                    await self._enter_view(view, skipped=False)
+                case ViewGap(view=view):
+                    state.paused = False  # a loss of the quorum that still holds comes next
+                    await self._enter_view(view, skipped=True)
+                case QuorumLost() if self._job.stop_on_quorum_lost:
+                    state.paused = True
+                    state.changed.fire()
+                    for term in self._terms.values():
+                        term.returned = False
+                    await _stop(self._terms.values())
+                case QuorumRestored():
+                    state.paused = False
+                    self._advance()
+                case Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
+                    state.view = None
+                    state.lose_all(self._mark_lost)
+                    await self._end_at_once(self._just_lost)
+
+    async def _enter_view(self, view: View, *, skipped: bool) -> None:
+        if isinstance(self._changes, PlacedChanges):
+            table = self._changes.table
+        else:
+            assert isinstance(self._assignment, Assignment), "only a placing function wraps the changes"
+            table = self._assignment.table(view)
+        self.state.follow(view, table, self._mark_lost, skipped=skipped)
+        loss = self.state.ownership.loss
+        if (loss.cluster_id, loss.last + 1) == (view.cluster_id, view.version):
+            for term in self._just_lost:
+                term.heir = view, table.get(term.item)
+        self._transfers.on_view(view)
+        self._advance()
+        self._release()
+        await self._end(self._just_lost)
+
+    def _advance(self) -> None:
+        """Start the terms that may run now, or interrupt all when the lease is about to end."""
+        state, terms = self.state, self._terms
+        state.changed.fire()
+        if self._timer is not None:
+            self._timer.cancel()
+        if state.view is None:
+            return
+        if state.renewal is not None:
+            state.margin = END_BEFORE * self._client.durations.held
+        with state.lock:
+            now, ownership = clock(), state.ownership
+            free, due, cutoff = ownership.free(now), ownership.due(now), ownership.until - state.margin
+        if now >= cutoff:
+            for term in terms.values():
+                if term.started:
+                    term.lapse()
+        else:
+            due = min(due, cutoff, self._holders.ask(now))
+            was_idle = not self._starting
+            self._starting = deque(item for item in free if item not in terms or not terms[item].started)
+            if was_idle:
+                self._start_some()
+        if due < inf:
+            self._timer = state.loop.call_later(due - now, self._advance)
+
+    @property
+    def _may_start(self) -> bool:
+        return self.state.has_lease and not self.state.paused and not self._retiring.done()
+
+    def _start_some(self) -> None:
+        if not self._may_start:
+            self._starting.clear()
+        for _ in range(min(STARTS_AT_ONCE, len(self._starting))):
+            item = self._starting.popleft()
+            term = self._terms.get(item) or self._create_term(item, None)
+            if not term.started:
+                term.start()
+        if self._starting:
+            self.state.loop.call_soon(self._start_some)
+
+    def _receive(
+        self, sender: Endpoint, cluster_id: str, version: int, item: Key, saved: bytes | None
+    ) -> Reply:
+        """Begin a term with a hand-off from the member that worked on the item last."""
+        source = sender, cluster_id, version
+        if (term := self._terms.get(item)) is not None:
+            return Reply.ACCEPTED if term.source == source else Reply.NEVER  # the sender repeats a request
+        with self.state.lock:
+            if not self.state.ownership.receive(cluster_id, version, item):
+                return Reply.OTHER_VIEW
+        term = self._create_term(item, saved)
+        term.source = source
+        if self._may_start:
+            term.start()
+        return Reply.ACCEPTED
+
+    def _create_term(self, item: Key, saved: bytes | None) -> Term[Key]:
+        previous = self._last_ending.get(item_id(item)) if self._last_ending else None
+        earlier = [] if previous is None else previous.unfinished()
+        term = self._terms[item] = Term(self.state, self._reporter, self._fail, item, saved, earlier)
+        return term
+
+    # the end of terms
+
+    def _mark_lost(self, items: list[Key], loss: Loss) -> None:
+        """Move the terms of lost items to the lease of their loss, and put them into ``_just_lost``."""
+        self._starting.clear()
+        self._just_lost = [self._terms.pop(item) for item in items if item in self._terms]
+        for term in self._just_lost:
+            term.lose(loss)
+            self._ending[term] = None
+            self._last_ending[item_id(term.item)] = term
+
+    async def _end(self, terms: list[Term[Key]]) -> None:
+        """End the terms of items that move. Hand-offs go on in the background, each at its own pace."""
+        state = self.state
+        if self._job.handoff:
+            if terms:
+                self._spawn(self._start_handoffs(terms, clock() + self._job.handoff_timeout))
+            return
+        if terms and self.offer is not None and not state.stopped:
+            # no next owner begins before all members have installed the view, so work on until then
+            deadline = clock() + GOES_ON * (terms[0].lease.remaining - state.margin)
+            await state.changed.until(lambda: state.renewal and state.renewal.installed, deadline)
+        await self._interrupt_in_turns(terms)
+        await self._end_at_once(terms)
+
+    async def _interrupt_in_turns(self, terms: list[Term[Key]]) -> None:
+        """Interrupt all batches of terms but the last, one in each turn, so that other tasks run too.
+
+        Those tasks may make the turns long, so this stops when the lease is about to end.
+        """
+        for end in range(STARTS_AT_ONCE, len(terms), STARTS_AT_ONCE):
+            began = clock()
+            for term in terms[end - STARTS_AT_ONCE : end]:
+                term.interrupt()
+            await asyncio.sleep(0)
+            if terms[-1].lease.remaining < self.state.margin + clock() - began:
+                return
+
+    async def _end_at_once(self, terms: list[Term[Key]]) -> None:
+        await _stop(terms)
+        async for term in _in_turns(terms):
+            if term.finish():
+                self._spawn(self._close_when_done(term))
+            else:
+                self._close(term)
+
+    async def _start_handoffs(self, terms: list[Term[Key]], deadline: float) -> None:
+        async for term in _in_turns(terms):
+            self._spawn(self._hand_off(term, deadline))
+
+    async def _hand_off(self, term: Term[Key], deadline: float) -> None:
+        await self._handoff.run(term, deadline)
+        await self._close_when_done(term)
+
+    async def _close_when_done(self, term: Term[Key]) -> None:
+        await term.wait_until_finished()
+        self._close(term)
+
+    def _close(self, term: Term[Key]) -> None:
+        if term in self._ending:
+            term.close()
+            del self._ending[term]
+            if self._last_ending.get(name := item_id(term.item)) is term:
+                del self._last_ending[name]
+            self._release()
+
+    def _release(self) -> None:
+        """Release the newest view, once all work that it takes away has ended."""
+        if not self._ending:
+            self.state.changed.fire()
+            if self.offer is not None and (view := self.state.view) is not None:
+                self._client.release(self, view.cluster_id, view.version)
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        task = start_task(self.state.loop, coroutine, self.state.context.copy())
+        self._helpers[task] = None
+        task.add_done_callback(self._on_helper_ended)
+
+    def _on_helper_ended(self, task: asyncio.Task[None]) -> None:
+        del self._helpers[task]
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._fail(error)
+
+    # the end of the block
+
+    def _begin_retiring(self, hurry: bool = False) -> None:
+        if not self._retiring.done():
+            settings = self.state.services.settings
+            patient = self._job.save is not None or not hurry
+            self._retiring.set_result(settings.leave_timeout if patient else settings.exit_timeout / 2)
+
+    async def _run(self) -> None:
+        """Follow the views until the block retires; then withdraw the offer and end all terms."""
+        state = self.state
+        following = start_task(state.loop, self._follow())
+        following.add_done_callback(self._on_changes_ended)
+        try:
+            seconds = await asyncio.shield(self._retiring)
+            moved = self._failure is None and await self._withdraw(seconds, following)
+            state.stopped = True
+            state.lose_all(self._mark_lost)
+            await self._end(self._just_lost)
+            if self._job.handoff:
+                await state.changed.until(lambda: not self._ending, state.ownership.loss.limit + state.margin)
+            elif moved:
+                # a departure right now would make the next owners wait for one more view
+                deadline = clock() + GOES_ON * self._client.durations.held
+                await state.changed.until(lambda: state.renewal and state.renewal.settled, deadline)
+        finally:
+            await self._shut_down(following)
+
+    def _on_changes_ended(self, following: asyncio.Task[None]) -> None:
+        if not following.cancelled() and (error := following.exception()) is not None:
+            self._fail(error)
+        self._begin_retiring()
+        self.state.changed.fire()
+
+    async def _withdraw(self, seconds: float, following: asyncio.Task[None]) -> bool:
+        """Work on until the members agree to move this member's items, and return whether they did."""
+        state = self.state
+        if state.offer is None or following.done():
+            return False
+        state.offer = state.offer._replace(active=False)
+        # without items the withdrawal can wait, unless other blocks of a leaving member depend on it
+        has_company = self._leaves and sum(block.offer is not None for block in self._client.blocks) > 1
+        if not (state.owned or self._ending or has_company):
+            return False
+        announced = state.announce()
+        if self._client.has_many_blocks and self._job.save is None and not self._leaves:
+            return False  # blocks end one after the other, and each would wait for a view of its own
+        announced.add_done_callback(lambda _: state.call_soon(state.changed.fire))
+
+        def agreed() -> bool:
+            if not announced.done() or announced.exception() is not None or state.view is None:
+                return False
+            return state.view.version >= announced.result().version
+
+        def hopeless() -> bool:
+            refused = announced.done() and announced.exception() is not None
+            # state is worth waiting for the lease to come back
+            expired = not state.has_lease and self._job.save is None
+            return refused or expired or state.is_cut_off or following.done()
+
+        if not await state.changed.until(lambda: agreed() or hopeless(), clock() + seconds):
+            log.info("exclusive work ends before others continue it", reason="the others have not agreed")
+        return agreed()
+
+    async def _shut_down(self, following: asyncio.Task[None]) -> None:
+        """Cancel whatever still runs, and wait until it has ended."""
+        self.state.stopped, self.state.view = True, None
+        for task in (following, *self._helpers):
+            task.cancel()
+        self._holders.stop()
+        for stop_serving in self._served:
+            stop_serving()
+        self.state.lose_all(self._mark_lost)
+        self._advance()
+        try:
+            await _stop(self._ending)
+        finally:
+            self._give_up_lease()
+            # other readers of the changes go on, and the member may leave, even if a function overruns
+            self._changes.close()
+            self._set_retired()
+        while late := [task for term in self._ending for task in term.finish()]:
+            # the guard limits the wait for exclusive work
+            _, hung = await asyncio.wait(late, timeout=PATIENCE if self._job.abandons_run else None)
+            if hung:
+                for term in self._ending:
+                    for task in term.tasks:
+                        term.report_survivor(task, repr(self._job.run), 2 * self._job.grace + PATIENCE)
+                return
+
+    def _give_up_lease(self, _: object = None) -> None:
+        """Give up the lease and the offer, as soon as no function runs any more."""
+        for term in tuple(self._ending):
+            if late := term.finish():
+                late[0].add_done_callback(self._give_up_lease)
+                return
+            self._close(term)
+        if self.offer is not None:
+            self._client.give_up(self, self.state.last_owned)
+        self._reporter.stop()
+        self._client.unregister_block(self)
+        self.ended.set_result(None)
+
+    def _set_retired(self) -> None:
+        with self.state.lock:
+            if not self._retired.done():
+                self._retired.set_result(None)
+
+
+async def _in_turns(terms: list[Term[Key]]) -> AsyncIterator[Term[Key]]:
+    """Yield the terms, and let the event loop take a turn after each batch."""
+    for number, term in enumerate(terms, 1):
+        yield term
+        if number % STARTS_AT_ONCE == 0:
+            await asyncio.sleep(0)
+
+
+async def _stop(terms: Collection[Term[Any]]) -> None:
+    """Interrupt terms, and wait until their functions have ended or have used up their grace."""
+    grace = max([term.interrupt() for term in terms], default=0.0)
+    if tasks := [task for term in terms for task in term.tasks]:
+        await asyncio.wait(tasks, timeout=grace)

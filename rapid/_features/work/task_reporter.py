@@ -1,0 +1,87 @@
+"""Counts and logs the tasks that outlive exclusive work."""
+
+from __future__ import annotations
+
+from logging import WARNING
+from math import inf
+from typing import TYPE_CHECKING
+
+from rapid._base.log import log
+from rapid._features.work.steps import Task, find_position
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.services import Services
+
+SURVIVOR_INTERVAL = 10.0
+"""The least seconds between two warnings about survivors that wait at the same line."""
+
+
+class TaskReporter:
+    """Reports the tasks of one block. Its messages are printed even when logging is not configured."""
+
+    def __init__(self, services: Services, block: str) -> None:
+        self._services = services
+        self._block = block
+        self._has_strays = self._has_late_tasks = False
+        self._survived_at: dict[str, float] = {}
+
+    def strayed(self, item: object, task: Task, created_at: str) -> None:
+        """Count a task that runs without the lease of the work that started it, and warn of the first."""
+        self._services.count("exclusive_stray_tasks")
+        if not self._has_strays:
+            self._has_strays = True
+            log.report(
+                WARNING,
+                "a task outlives the exclusive work that created it, and runs without a lease",
+                block=self._block,
+                item=str(item),
+                task=repr(task),
+                created_at=created_at,
+                remedy="await the task, or pass cancel_tasks=True; ignore this if the task is meant to"
+                " outlive the work",
+            )
+
+    def survived(self, item: object, task: Task, created_at: str, seconds: float, advice: str = "") -> None:
+        """Count a cancelled task for which the work waits no longer, and warn of it."""
+        self._services.count("exclusive_stray_tasks")
+        position, now = find_position(task), task.get_loop().time()
+        if now >= self._survived_at.get(position, -inf) + SURVIVOR_INTERVAL:
+            self._survived_at[position] = now
+            log.report(
+                WARNING,
+                "a cancelled task of exclusive work has not ended in time",
+                block=self._block,
+                item=str(item),
+                task=repr(task),
+                created_at=created_at,
+                waits_at=position,
+                seconds=round(seconds, 3),
+                remedy="let CancelledError propagate, and give the clean-up a timeout" + advice,
+            )
+
+    def delayed(self, item: object, task: Task, seconds: float, remedy: str) -> None:
+        """Warn of a clean-up for which the release of a lock goes on waiting."""
+        log.report(
+            WARNING,
+            "the clean-up of a cancelled task delays the release of a lock",
+            block=self._block,
+            item=str(item),
+            task=repr(task),
+            waits_at=find_position(task),
+            seconds=round(seconds, 3),
+            remedy=remedy,
+        )
+
+    def came_late(self, item: object, task: Task, created_at: str) -> None:
+        """Warn of the first task that ``cancel_tasks`` cancels because its work had ended before."""
+        if not self._has_late_tasks:
+            self._has_late_tasks = True
+            log.report(
+                WARNING,
+                "a task was created after its exclusive work had ended, and is cancelled",
+                block=self._block,
+                item=str(item),
+                task=repr(task),
+                created_at=created_at,
+                remedy="stop the work's timers, schedulers and servers in `finally`",
+            )

@@ -1,0 +1,238 @@
+"""Passes a stopped item, with its state, to its next owner.
+
+One rule decides whether state may be restored: nobody has worked on the item since its sender. The sender
+keeps the item until a receiver has certainly or possibly taken it, and a receiver takes it only if it cannot
+have worked on it (docs/internals/ownership.md).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Generic
+from weakref import WeakValueDictionary
+
+from rapid._features.work.assignment import find_offers, fingerprint, item_id
+from rapid._features.work.calls import FIRST_PAUSE, HOLD, LONGEST_PAUSE, SIZE_LIMIT, copy_from
+from rapid._member.runtime.services.clock import clock
+from rapid.errors import NotExecuted, OutcomeUnknown, StateError
+from rapid.views.hashing import Key
+
+if TYPE_CHECKING:
+    from rapid._features.work.state import BlockState
+    from rapid._features.work.term import Term
+    from rapid._member.runtime.services.lease_rules import Loss, Offer
+    from rapid.overlay.member import Endpoint, Member
+    from rapid.views.view import View
+
+TRANSFERS_AT_ONCE = 512
+"""Items that are in flight to one member. Together they have at most ``SIZE_LIMIT`` bytes."""
+
+_HEADER = struct.Struct(">32sQ?I")
+"""The cluster and the version that name the next owner, whether there is state, and the length of the item's
+name."""
+
+
+class Reply(bytes, Enum):
+    """The receiver's answer."""
+
+    ACCEPTED = b"\0"
+    OTHER_VIEW = b"\1"
+    """It does not take the item for that version. Members of 0.2.0 send this for each refusal."""
+    NOT_YET = b"\2"
+    NEVER = b"\3"
+    """It has begun without the state, or cannot tell for which of its blocks the item is."""
+
+
+class _Failure(Enum):
+    UNKNOWN = auto()
+    """The receiver may have taken the item."""
+
+
+def _service(offer: Offer) -> str:
+    """Return the service that takes a block's items. Unnamed blocks without state differ in their lists."""
+    return f"state:{offer.kind}:{fingerprint(offer.name)}:{'' if offer.stateful else offer.items}"
+
+
+class Transfers(Generic[Key]):
+    """Sends the items that a block loses, and receives those that it gains.
+
+    Args:
+        block: The block.
+        begin_term: Takes the sender, the cluster, the version, the item and its state.
+    """
+
+    def __init__(
+        self, block: BlockState[Key], begin_term: Callable[[Endpoint, str, int, Key, bytes | None], Reply]
+    ) -> None:
+        self._block = block
+        self._begin_term = begin_term
+        self._service: str | None = None
+        self._windows: WeakValueDictionary[Endpoint, _Window] = WeakValueDictionary()
+        self._in_flight: dict[asyncio.Timeout, Member] = {}
+
+    def serve(self) -> Callable[[], None]:
+        """Begin to receive items, and return the function that stops that."""
+        block = self._block
+        if block.offer is not None and block.job.handoff:
+            # a twin block that only drains has taken the service; both then rely on releases alone
+            with suppress(StateError):
+                stop = block.services.calls.serve(_service(block.offer), self._receive)
+                self._service = _service(block.offer)
+                return stop
+        return lambda: None
+
+    def on_view(self, view: View) -> None:
+        """Stop waiting for receivers that were removed: the items' next owners wait for this member."""
+        for timeout, owner in self._in_flight.items():
+            if owner not in view and not timeout.expired():
+                timeout.reschedule(self._block.loop.time())
+
+    async def send(self, term: Term[Key]) -> str | None:
+        """Pass an item to its owner in the newest view. Return the reason when nobody has taken it."""
+        block, loss = self._block, term.loss
+        assert loss is not None, "the item was lost"
+        if self._service is None or block.has_twin:
+            return None
+        began, pause, problem = clock(), FIRST_PAUSE, "no next owner was chosen in time"
+        while not block.is_cut_off and clock() < loss.limit and (named := self._choose_view(term, loss)):
+            view, endpoint = block.view, block.table.get(term.item)
+            assert view is not None, "this member is not cut off"
+            if term.item not in block.table:
+                return None  # the item was deleted, and waiting for an owner would hold up all others
+            if endpoint is None or view.version <= loss.last or (owner := view.member(endpoint)) is None:
+                if term.saved is None or not await self._wait_for_successor(view, loss, began):
+                    return "no other member offers this work"
+                continue
+            if not self._takes_items(view, endpoint):
+                return f"{endpoint} accepts no state for this work"
+            match await self._deliver(term, owner, named, loss.limit):
+                case Reply.ACCEPTED:
+                    block.services.count("handoffs")
+                    return None
+                case _Failure.UNKNOWN:
+                    return f"{endpoint} did not confirm it"
+                case Reply.NOT_YET:
+                    problem = f"{endpoint} did not accept the state in time"
+                    await self._wait_for_view(view, clock() + pause)
+                    pause = min(2 * pause, LONGEST_PAUSE)
+                case Reply.OTHER_VIEW if await self._wait_for_view(view, clock() + block.ownership.duration):
+                    problem = f"{endpoint} refused it"
+                case _:
+                    return f"{endpoint} refused it"
+        return "this member is cut off" if block.is_cut_off else problem
+
+    def _choose_view(self, term: Term[Key], loss: Loss) -> View | None:
+        """Return the view for which the item may go to its present owner; None when it is too late."""
+        block = self._block
+        if block.ownership.may_hand_off(loss, clock()):
+            return block.view
+        # the view that took the item away skips no owner, however late it is and whatever views have followed
+        view, heir = term.heir or (None, None)
+        return view if heir is not None and heir == block.table.get(term.item) else None
+
+    def _takes_items(self, view: View, endpoint: Endpoint) -> bool:
+        job = self._block.job
+        # a block without a hand-off time serves no transfers, and begins once this member has released
+        offers = [offer for offer in find_offers(view, endpoint, job.kind, job.name) if offer.handoff]
+        return self._service in [_service(offer._replace(name=job.name)) for offer in offers]
+
+    async def _wait_for_view(self, view: View, deadline: float) -> bool:
+        """Return whether a newer view has come by the deadline, or none will."""
+        block = self._block
+        return await block.changed.until(lambda: block.view is not view or block.is_cut_off, deadline)
+
+    async def _wait_for_successor(self, view: View, loss: Loss, began: float) -> bool:
+        """Wait for the next view, while one may still name an owner. Return whether it has come."""
+        job, me = self._block.job, self._block.services.endpoint
+        if view.offering(job.kind, job.name).members:
+            return await self._wait_for_view(view, loss.limit)
+        # a member with an inactive offer is ending the block too
+        stayers = any(one != me and not find_offers(view, one, job.kind, job.name) for one in view.endpoints)
+        timeout = job.wait_for_successor(others_stay=stayers)
+        return await self._wait_for_view(view, min(loss.limit, began + timeout))
+
+    async def _deliver(self, term: Term[Key], owner: Member, view: View, deadline: float) -> Reply | _Failure:
+        """Offer an item to its owner in a view.
+
+        After an unknown outcome only the same request may follow: the owner may have begun to work.
+        """
+        block, state, unknown = self._block, term.saved, False
+        async with self._windows.setdefault(owner.endpoint, _Window()).reserve(len(state or b"")):
+            if block.table.get(term.item) != owner.endpoint:
+                return Reply.OTHER_VIEW
+            name = item_id(term.item)
+            header = _HEADER.pack(view.cluster_id.encode(), view.version, state is not None, len(name))
+            request = b"".join((header, name, state or b""))
+            while clock() < deadline and not block.is_cut_off and block.view and owner in block.view:
+                reply = await self._request(owner, request, deadline)
+                unknown |= reply is _Failure.UNKNOWN
+                if reply is Reply.ACCEPTED or not unknown:
+                    return reply
+                if reply in (Reply.OTHER_VIEW, Reply.NEVER):
+                    break
+                await block.changed.wait(LONGEST_PAUSE)
+        return _Failure.UNKNOWN if unknown else Reply.NOT_YET
+
+    async def _request(self, owner: Member, request: bytes, deadline: float) -> Reply | _Failure:
+        calls = self._block.services.calls
+        assert self._service is not None, "only a block that receives items sends some"
+        timeout = asyncio.timeout(None)
+        try:
+            async with timeout:
+                self._in_flight[timeout] = owner
+                return Reply(await calls.request(owner.endpoint, self._service, request, deadline - clock()))
+        except NotExecuted:
+            return Reply.NOT_YET
+        except (OutcomeUnknown, TimeoutError, ValueError):
+            return _Failure.UNKNOWN
+        finally:
+            del self._in_flight[timeout]
+
+    async def _receive(self, sender: Endpoint, request: bytes) -> bytes:
+        block = self._block
+        cluster_id, version, has_state, length = _HEADER.unpack_from(request)
+        start = _HEADER.size + length
+        if not await block.ready.until(lambda: block.view and block.view.version >= version, clock() + HOLD):
+            return Reply.NOT_YET.value
+        if block.has_twin:
+            return Reply.NEVER.value
+        if (item := block.owned.get(request[_HEADER.size : start])) is None:
+            return Reply.OTHER_VIEW.value
+        state = copy_from(request, start) if has_state else None
+        return self._begin_term(sender, cluster_id.decode(), version, item, state).value
+
+
+class _Window:
+    """Admits transfers to one member in order: enough to fill a slow link, and within the limits of calls."""
+
+    def __init__(self) -> None:
+        self._count = self._size = 0
+        self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
+
+    @asynccontextmanager
+    async def reserve(self, size: int) -> AsyncIterator[None]:
+        admitted = asyncio.get_running_loop().create_future()
+        self._waiting.append((size, admitted))
+        try:
+            self._admit()
+            await admitted
+            yield
+        finally:
+            if not admitted.cancelled():
+                self._count, self._size = self._count - 1, self._size - size
+            self._admit()
+
+    def _admit(self) -> None:
+        while self._waiting:
+            size, admitted = self._waiting[0]
+            if not admitted.cancelled():
+                if self._count >= TRANSFERS_AT_ONCE or self._size + size > SIZE_LIMIT:
+                    return
+                self._count, self._size = self._count + 1, self._size + size
+                admitted.set_result(None)
+            self._waiting.popleft()

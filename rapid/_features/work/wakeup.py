@@ -1,0 +1,48 @@
+"""Wakes the tasks that wait for a condition to change."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+
+from rapid._member.runtime.services.clock import clock
+
+
+class Wakeup:
+    """Wakes all waiting tasks of one event loop at each :meth:`fire`."""
+
+    def __init__(self) -> None:
+        self._waiters: dict[asyncio.Future[None], None] = {}
+
+    def fire(self) -> None:
+        """Wake all waiting tasks."""
+        waiters, self._waiters = self._waiters, {}
+        for waiter in waiters:
+            _wake(waiter)
+
+    async def wait(self, seconds: float = inf) -> None:
+        """Wait until the next :meth:`fire`, for at most so many seconds."""
+        loop = asyncio.get_running_loop()
+        waiter = loop.create_future()
+        self._waiters[waiter] = None
+        timer = None if seconds == inf else loop.call_later(seconds, _wake, waiter)
+        try:
+            await waiter
+        finally:
+            self._waiters.pop(waiter, None)
+            if timer is not None:
+                timer.cancel()
+
+    async def until(self, condition: Callable[[], object], deadline: float) -> bool:
+        """Wait for a condition, and return whether it holds by the deadline."""
+        while not condition():
+            if (left := deadline - clock()) <= 0:
+                return False
+            await self.wait(left)
+        return True
+
+
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)

@@ -1,0 +1,1 @@
+"""What runs a ``Cluster`` in a real process: its thread, its transport and its services."""

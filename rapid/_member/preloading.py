@@ -1,0 +1,38 @@
+"""Imports the runtime in a parent process, so that its forked children start sooner."""
+
+import sys
+from contextlib import suppress
+from importlib import import_module
+
+_MODULES = (
+    "rapid._member.runtime.member_run",
+    "rapid._member.runtime.loop_thread",
+    "rapid._member.runtime.directory",
+    "rapid._member.runtime.directory_proofs",
+    "rapid._member.transport.credentials",
+    "rapid._features.work.loop_block",
+    "rapid.discovery",
+    "rapid.blocking",
+    "rapid._features.locking.block",
+    "rapid._features.messaging.block",
+    "rapid._features.scheduling.block",
+    "rapid._features.work.shards",
+    "rapid._features.work.singleton",
+)
+
+
+def preload() -> None:
+    """Import the modules that a member would otherwise import when it starts.
+
+    Call this in a process that forks workers, such as gunicorn's master or a fork server. The workers then
+    start their members sooner, and share the memory of these modules.
+
+    It starts no thread and opens no connection, so it is safe to fork afterwards. Start each member after
+    the fork. gRPC is imported too, so set its environment variables first. Further calls have no effect.
+    """
+    for module in _MODULES:
+        import_module(module)
+    if sys.platform == "linux":
+        import_module("rapid._member.runtime.gil.loop")
+        with suppress(ImportError, OSError, AttributeError):  # each member warns of it
+            import_module("rapid._member.runtime.gil.system_calls")

@@ -1,0 +1,170 @@
+"""Puts the offers of a member's blocks into its metadata, with few view changes for many blocks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from functools import partial
+from typing import TYPE_CHECKING
+
+from rapid._base.concurrency.futures import uncancellable_future
+from rapid._base.concurrency.originals import Lock
+from rapid._member.runtime.sickness import with_sickness
+from rapid.errors import MetadataError, StateError
+from rapid.overlay.member import LEVEL_0_3, LEVEL_KEY, METADATA_LIMIT, PACKED_OFFERS
+from rapid.protocol.lease.offers import EXCLUSIVE_KINDS, IDLE, OFFERS, Offer, encode_offers, pack_offers
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.running import RunningMember
+    from rapid.views.view import View
+
+LINGER = 1.0
+"""Seconds for which the offer of an ended block stays announced. A program that exits has left by then, and
+saves a view change."""
+FEW_BLOCKS = 8
+"""Up to this many offers, each change is announced at once."""
+QUIET = 0.03
+"""With more offers, the seconds without a change after which all changes are announced together."""
+QUIET_ROUNDS = 30
+"""The most times that further changes put an announcement off."""
+
+_MARKS = frozenset((OFFERS, PACKED_OFFERS, *IDLE))
+
+
+class Announcer:
+    """Collects the offers of one member. Thread-safe.
+
+    Args:
+        member: Has the members agree on the metadata that :meth:`with_marks` returns.
+        is_closed: Returns whether the member has ended.
+        idle: Whether the member starts with the mark of one that does no exclusive work.
+    """
+
+    def __init__(self, member: RunningMember, is_closed: Callable[[], bool], *, idle: bool) -> None:
+        self._member = member
+        self._is_closed = is_closed
+        self._lock = Lock()
+        self._offers: dict[object, Offer] = {}
+        self._expiring: dict[object, None] = {}
+        """The keys of the active offers whose blocks have ended."""
+        self._changes = 0
+        self._next: Future[View] | None = None
+        """The announcement that has not begun yet."""
+        # only on the library's thread
+        self._idle = idle
+        self._worked = False
+        """Whether an exclusive block was announced. Until then the idle mark is the application's choice."""
+        self._level = 0
+        self._sick: str | None = None
+        self._announced: tuple[Offer, ...] = ()
+        self._plain = self._packed = ""
+
+    @property
+    def has_many(self) -> bool:
+        """Whether the member has more than a few offers."""
+        return max(len(self._offers), len(self._announced)) > FEW_BLOCKS
+
+    def offer(self, key: object, offer: Offer | None) -> Future[View]:
+        """Announce an offer, or withdraw it with None. The future gives the first view with the change."""
+        with self._lock:
+            if offer is None:
+                self._offers.pop(key, None)
+                self._expiring.pop(key, None)
+            else:
+                self._offers[key] = offer
+            self._changes += 1
+            if (announced := self._next) is not None:
+                return announced
+            announced = uncancellable_future()
+            if self._is_closed():
+                announced.set_exception(StateError("the member was closed"))
+                return announced
+            self._next = announced
+        self._member.call(self._announce_when_quiet)
+        return announced
+
+    def let_expire(self, key: object) -> None:
+        """Withdraw the offer of an ended block soon."""
+        with self._lock:
+            if (offer := self._offers.pop(key, None)) is None:
+                return
+            key = object()  # the offer must not keep the block alive
+            self._offers[key] = offer
+            if offer.active:
+                self._expiring[key] = None
+        self._member.call_later(LINGER, partial(self._withdraw, key))
+
+    # the remaining methods run on the library's thread
+
+    def on_installed(self, level: int) -> None:
+        """Take the level of a new view. That view may give items to an ended block, whose offer must go."""
+        self._level = level
+        for key in self._expiring.copy():
+            self._withdraw(key)
+
+    def set_sick(self, reason: str | None) -> None:
+        """Have :meth:`with_marks` mark the member as sick, or no longer. A sick member takes no items."""
+        self._sick = reason
+        self._plain, self._packed = encode_offers(self._list_standing()), ""
+
+    def _list_standing(self) -> list[Offer]:
+        """Return the announced offers as the views show them. Every release skips an inactive one."""
+        paused = EXCLUSIVE_KINDS if self._sick else ()
+        return [one._replace(active=False) if one.kind in paused else one for one in self._announced]
+
+    def with_marks(self, metadata: Mapping[str, str]) -> dict[str, str]:
+        """Return the metadata with the announced offers in place of earlier ones.
+
+        Raises:
+            MetadataError: The offers do not fit.
+        """
+        marked = {key: value for key, value in metadata.items() if key not in _MARKS}
+        marked = with_sickness(marked, self._sick)
+        # the caller may add the level
+        entries = ({LEVEL_KEY: "000"} | marked).items()
+        room = METADATA_LIMIT - sum(len(key.encode()) + len(value.encode()) for key, value in entries)
+        if (self._idle or self._sick) and (size := sum(map(len, (*IDLE, *IDLE.values())))) <= room:
+            marked.update(IDLE)
+            room -= size
+        if not self._announced:
+            return marked
+        if len(OFFERS) + len(self._plain) <= room:
+            return marked | {OFFERS: self._plain}
+        if self._level < LEVEL_0_3:
+            raise MetadataError(
+                f"announcing {len(self._announced)} contexts needs {len(self._plain)} bytes, but the"
+                f" metadata leave only {max(0, room)}; upgrade all members to 0.3.0 or later, which has room"
+                " for more"
+            )
+        self._packed = self._packed or pack_offers(self._list_standing())
+        return marked | {PACKED_OFFERS: self._packed}
+
+    def _withdraw(self, key: object) -> None:
+        if key in self._offers:
+            self.offer(key, None)
+
+    def _announce_when_quiet(self, seen: int = 0, rounds: int = 0) -> None:
+        if self.has_many and seen != self._changes and rounds < QUIET_ROUNDS:
+            self._member.call_later(QUIET, partial(self._announce_when_quiet, self._changes, rounds + 1))
+            return
+        with self._lock:
+            announced, self._next = self._next, None
+            offers = dict.fromkeys(self._offers.values())
+        # an inactive offer without a hand-off time adds nothing to its active twin
+        self._announced = tuple(
+            one for one in offers if one.active or one.handoff or one._replace(active=True) not in offers
+        )
+        assert announced is not None, "it was scheduled with its future"
+        exclusive = [offer for offer in self._announced if offer.kind in EXCLUSIVE_KINDS]
+        self._worked |= bool(exclusive)
+        if self._worked:
+            self._idle = not any(offer.active for offer in exclusive)
+        self._plain, self._packed = encode_offers(self._list_standing()), ""
+        self._member.announce().add_done_callback(partial(_copy_outcome, announced))
+
+
+def _copy_outcome(target: Future[View], source: Future[View]) -> None:
+    if (error := source.exception()) is None:
+        target.set_result(source.result())
+    else:
+        target.set_exception(error)

@@ -1,0 +1,86 @@
+"""Contains exceptions that code of the application raises when the library calls it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache
+from logging import WARNING
+from types import FunctionType, MethodType
+
+from rapid._base.callables import checked_plain, refuse_coroutine
+from rapid._base.log import log
+from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
+from rapid.errors import SettingsError
+
+DETECTOR_REPLACED = "the failure detector raised and is replaced by the default one"
+"""The event in the log. It is logged for the first failure detector of a member; the others are counted."""
+
+
+def contained(
+    make: FailureDetectorFactory, default: FailureDetectorFactory, failed: Callable[[], bool]
+) -> FailureDetectorFactory:
+    """Wrap a factory, so that its failure detectors never raise: one that does is replaced by a default one.
+
+    The same happens when the factory itself raises. ``failed()`` is called for each replacement, and returns
+    whether it is the first.
+    """
+
+    def made() -> FailureDetector:
+        return ContainedDetector(make, default, failed)
+
+    return made
+
+
+@cache
+def _warn_of_none(name: str) -> None:
+    remedy = "return True or False; None counts as False, so failed members may never be removed"
+    log.report(WARNING, "the failure detector's verdict is None", failure_detector=name, remedy=remedy)
+
+
+class ContainedDetector:
+    """A failure detector of the application. The default one replaces it as soon as it raises.
+
+    The protocol reads the verdict at any time. This asks for it only when :class:`FailureDetector` says so.
+    """
+
+    def __init__(
+        self, make: FailureDetectorFactory, default: FailureDetectorFactory, failed: Callable[[], bool]
+    ) -> None:
+        self._make = make
+        self._default = default
+        self._failed = failed
+        self.faulty = False
+        """The verdict. After a replacement the default detector starts without a history."""
+        try:
+            self._failure_detector = make()
+        except BaseException as error:
+            self._replace(error)
+
+    def record(self, answered: bool, now: float) -> None:
+        """Record the outcome of a probe."""
+        try:
+            self._record(answered, now)
+        except BaseException as error:
+            self._replace(error)
+            self._record(answered, now)
+
+    def _record(self, answered: bool, now: float) -> None:
+        record: Callable[[bool, float], object] = self._failure_detector.record
+        refuse_coroutine("failure_detector", record, record(answered, now))
+        if self.faulty or not answered:
+            verdict: object = checked_plain("failure_detector", "faulty", self._failure_detector.faulty)
+            if isinstance(verdict, FunctionType | MethodType):
+                raise TypeError(f"faulty is {verdict!r}; expected True or False")
+            if verdict is None:  # some detectors mean False by it, so it cannot be refused
+                _warn_of_none(type(self._failure_detector).__qualname__)
+            self.faulty = bool(verdict)
+
+    def _replace(self, error: BaseException) -> None:
+        self._failure_detector = self._default()
+        if not self._failed():
+            return
+        if isinstance(error, TypeError | AttributeError | SettingsError):
+            # a slip in the class, which its author must see without a log configuration
+            log.report(WARNING, DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)
+        else:
+            log.warning(DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)

@@ -1,0 +1,124 @@
+"""Proves from a directory's locks that nobody else works, so that no lease must be waited out.
+
+docs/internals/ownership.md has the rules, under "With a directory".
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from math import ceil, inf
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from xxhash import xxh64_hexdigest
+
+from rapid._base.concurrency.originals import Lock
+from rapid._base.log import log
+from rapid._base.system.files import find_machine
+from rapid._member.runtime.directory import Registration
+from rapid._member.runtime.presence import Presence
+from rapid._member.runtime.services.clock import clock
+
+if TYPE_CHECKING:
+    from rapid.overlay.member import ClusterId
+    from rapid.protocol.outputs import Installed
+
+
+class DirectoryProofs:
+    """Keeps the evidence about this member up to date, and reads that of the others.
+
+    Work that the locks do not cover leaves a *mark*, an empty file. It must exist before that work begins.
+    """
+
+    def __init__(self, registration: Registration, path: Path, cluster_name: str) -> None:
+        self.leased_until = -inf
+        """The end of this member's last lease."""
+        self._registration = registration
+        self._path = path
+        self._presence = Presence(path, cluster_name)
+        self._lasting_mark = f"{xxh64_hexdigest(cluster_name.encode())}.unproven"
+        # the clock in the name of a brief mark starts anew with the machine
+        self._brief_mark = f"{xxh64_hexdigest(f'{find_machine()} {cluster_name}'.encode())}.until-"
+        self._lock = Lock()
+        self._cluster_id = ""
+        self._is_shown = self._is_outlived = self._is_marked = False
+
+    def follow(self, event: Installed) -> None:
+        """Take a view, before any lease on it can be asked for or granted."""
+        configuration, cut, knows = event.configuration, event.cut, self._registration.knows
+        if (cluster_id := str(configuration.cluster_id)) != self._cluster_id:
+            self._cluster_id, self._is_shown = cluster_id, False
+            with suppress(OSError):  # the others cannot lock either, or see in its file that it has not
+                self._presence.enter(cluster_id, leaves_others=clock() >= self.leased_until)
+                self._is_shown = True
+            self._registration.state(is_shown=self._is_shown)
+        if cut is not None:
+            has_outsider = not all(knows(cut.joined))
+        else:  # whoever has admitted an outsider has left the mark, unless this is a cluster of outsiders
+            has_outsider = configuration.size > 1 and sum(knows(configuration.members)) <= 1
+        if has_outsider:
+            self._mark("a member has joined by address")
+
+    def is_only_cluster(self, cluster_id: ClusterId) -> bool:
+        """Return whether no work of another cluster can run. Each process locks before it looks."""
+        try:
+            is_only = self._is_shown and self._presence.is_only(str(cluster_id))
+            # in this order: a member that closes leaves its mark first, and then frees its locks
+            return is_only and self._registration.are_all_shown() and not self._has_mark()
+        except OSError:
+            return False
+
+    def _mark(self, reason: str) -> None:
+        """Make all later founders wait, because this service has work that no lock covers."""
+        if not self._is_marked:
+            self._is_marked = True
+            if self._create(path := self._path / self._lasting_mark):
+                log.info(
+                    "new clusters of this directory will wait for earlier leases",
+                    reason=reason,
+                    path=str(path),
+                )
+
+    def share_deadline(self) -> None:
+        """Record that another process may work until this member's lease ends. Thread-safe."""
+        if not self._is_outlived:
+            with self._lock:
+                self._mark("another process enforces the deadline of a lease")
+                self._registration.state(outlives=True)
+                self._is_outlived = True
+
+    def close(self, *, works_on: bool) -> None:
+        """Free all locks. With ``works_on`` the application may still clean up under its lease."""
+        with self._lock:
+            try:
+                if works_on and clock() < self.leased_until:
+                    self._registration.state(outlives=True)
+                    self._create(self._path / f"{self._brief_mark}{ceil(self.leased_until)}")
+            finally:
+                self._presence.close()
+                self._registration.close()
+
+    def _create(self, path: Path) -> bool:
+        """Create a mark, and return whether it is new."""
+        try:
+            self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
+            path.touch(0o644, exist_ok=False)
+        except FileExistsError:
+            return False
+        except OSError as error:
+            log.error("a mark cannot be left in the directory", path=str(path), reason=str(error))
+            return False
+        return True
+
+    def _has_mark(self) -> bool:
+        for name in os.listdir(self._path):
+            until = name.removeprefix(self._brief_mark)
+            if name == self._lasting_mark:
+                return True
+            if until != name and until.isdecimal():
+                if clock() < int(until):
+                    return True
+                with suppress(OSError):
+                    (self._path / name).unlink()
+        return False

@@ -1,0 +1,128 @@
+"""Times the writes of the state file. Each one blocks the library's thread, and so all members on it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
+from weakref import WeakKeyDictionary
+
+from rapid._base.concurrency.originals import monotonic
+from rapid._base.log import log
+from rapid._member.runtime import causes
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.gil.selector import GilSelector
+    from rapid.settings import Settings
+
+NOTABLE, KEPT = 0.05, 512
+"""The seconds from which a write is remembered, and the number of such writes."""
+SLOW, SLOW_AT_LEAST = 0.1, 0.25
+"""The share of the lease from which a write is slow, and the fewest seconds. A view takes several writes."""
+WARN_EVERY = 60.0
+"""The fewest seconds between two warnings, unless the second write takes twice as long."""
+
+
+@dataclass
+class _Write:
+    file: str
+    began_at: float
+    ended_at: float = inf
+
+
+class DiskStall(NamedTuple):
+    """Writes in close succession: their end and total seconds, and the file and seconds of the longest."""
+
+    ended_at: float
+    seconds: float
+    file: str
+    longest: float
+
+    def explain(self) -> str:
+        return causes.explain_slow_write(self.file, self.longest)
+
+
+_writes = WeakKeyDictionary[asyncio.AbstractEventLoop, deque[_Write]]()
+"""The notable writes of each library loop. The last one may be in progress."""
+
+
+class DiskWatch:
+    """One member's account of the writes on its ``loop``. Any thread may ask for the stalls."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        loop: asyncio.AbstractEventLoop,
+        clock: Callable[[], float],
+        counts: Counter[str],
+    ) -> None:
+        self._clock, self._counts, self._began_at = clock, counts, clock()
+        self._gil: GilSelector | None = getattr(loop, "gil", None)
+        self._writes = _writes.setdefault(loop, deque(maxlen=KEPT))
+        # even under a long lease, a write that outlasts a probe brings the member closer to its eviction
+        self._slow = max(SLOW_AT_LEAST, min(SLOW * settings.lease, settings.probe_timeout))
+        self._seconds = 0.0
+        self._warned_at, self._warned_of = -inf, 0.0
+
+    @contextmanager
+    def time_write(self, file: str | os.PathLike[str]) -> Iterator[None]:
+        """Time a block that writes this file, on the library's thread."""
+        if self._gil is not None:
+            self._gil.read(monotonic())
+        self._writes.append(write := _Write(os.fspath(file), self._clock()))
+        try:
+            yield
+        finally:
+            write.ended_at = self._clock()
+            seconds = write.ended_at - write.began_at
+            # SQLite releases the GIL, so a busy application delays a write too
+            gil = self._gil
+            is_disk = gil is None or gil.meter.skip_write(monotonic(), is_starved=gil.is_starved)
+            if seconds < NOTABLE or not is_disk:
+                self._writes.pop()
+            self._counts["state_writes"] += 1
+            if is_disk:
+                self._record(write, seconds)
+
+    def _record(self, write: _Write, seconds: float) -> None:
+        self._seconds += seconds
+        self._counts["state_write_milliseconds"] = int(1000 * self._seconds)
+        if seconds < self._slow:
+            return
+        self._counts["slow_state_writes"] += 1
+        if write.ended_at >= self._warned_at + WARN_EVERY or seconds >= 2 * self._warned_of:
+            self._warned_at, self._warned_of = write.ended_at, seconds
+            log.warning(
+                "the disk of the state file is slow",
+                file=write.file,
+                seconds=round(seconds, 2),
+                remedy=causes.FASTER_DISK,
+            )
+
+    def list_stalls(self, within: float) -> list[DiskStall]:
+        """Return the stalls of the last ``within`` seconds."""
+        now, stalls = self._clock(), list[DiskStall]()
+        for write in self._writes.copy():
+            ended_at = min(write.ended_at, now)
+            seconds = ended_at - write.began_at
+            stall = DiskStall(ended_at, seconds, write.file, seconds)
+            if stalls and write.began_at - stalls[-1].ended_at < seconds:
+                earlier = stalls.pop()
+                stall = earlier if earlier.longest > seconds else stall
+                stall = stall._replace(ended_at=ended_at, seconds=earlier.seconds + seconds)
+            stalls.append(stall)
+        return [stall for stall in stalls if stall.ended_at > max(now - within, self._began_at)]
+
+    def find_slowest(self, within: float) -> DiskStall | None:
+        """Return the stall with the longest write of the last ``within`` seconds, if that write was slow."""
+        slow = (stall for stall in self.list_stalls(within) if stall.longest >= self._slow)
+        return max(slow, key=lambda stall: stall.longest, default=None)
+
+    def explain(self, within: float) -> str | None:
+        """Name the longest slow write of the last ``within`` seconds, with its remedy."""
+        return (stall := self.find_slowest(within)) and stall.explain()

@@ -1,0 +1,559 @@
+"""The driver: passes inputs to a node, carries out its outputs, and runs its timer."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from concurrent.futures import Future
+from typing import TYPE_CHECKING
+
+from rapid._base.concurrency.futures import submit, uncancellable_future
+from rapid._base.log import log
+from rapid._member.runtime.advertise import AUTO, detect_address
+from rapid._member.runtime.inbox import Inbox, Received
+from rapid._member.runtime.options import Options
+from rapid._member.runtime.own_host import Listener
+from rapid._member.runtime.own_ports import bind_port
+from rapid._member.runtime.seeds import Directory, Discovery, Reuse, lookup_timeout
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.environment import Environment, environment
+from rapid._member.runtime.stall_watch import StallWatch
+from rapid._member.runtime.witness import WitnessedDiscovery, Witnessing
+from rapid._member.transport.transport import Transport
+from rapid.errors import StateError, StateFileError
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.context import ANY_NODE
+from rapid.protocol.durable import DurableState
+from rapid.protocol.lease.offers import has_offers
+from rapid.protocol.messages import Header, Message, Probe
+from rapid.protocol.node import Node
+from rapid.protocol.outputs import (
+    Discover,
+    Event,
+    Flooded,
+    FoundedBesideSilentSeeds,
+    HealthCheckRequest,
+    Installed,
+    LeaseRenewed,
+    Notify,
+    Output,
+    Rejected,
+    Reply,
+    Save,
+    Send,
+)
+from rapid.protocol.recovery.witness import Details
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.directory import Registration
+    from rapid._member.runtime.directory_proofs import DirectoryProofs
+    from rapid._member.runtime.health_checks import HealthChecks
+    from rapid._member.runtime.state_file import StateFile
+
+TIMER_RESOLUTION = 0.0002
+"""Seconds by which a deadline must move to set the timer again. It is converted between two clocks, so the
+same deadline gives a slightly different time after each input."""
+REUSE = 12
+"""The longest time for which an idle member reuses a name's addresses, in ``seed_probe_interval``."""
+RANDOM_PORT = "a voter has a random port: when most voters are killed, their successors cannot join"
+RANDOM_PORT_REMEDY = "give it a fixed port, votes=False, or seeds=rapid.discovery.directory(...)"
+
+
+class Driver:
+    """Runs a node on the library's thread until :meth:`stop` is called or the node raises.
+
+    Args:
+        make: Called as ``make(me, rng)`` to build the node, once its port is known.
+        options: The options of the member.
+        happened: Called as ``happened(event)`` for each event of the node.
+        ended: Called once, as ``ended(error)``, at the end: with the exception that the node raised, or None.
+
+    All three functions, and the health check in ``options``, are called on the driver's thread and must not
+    block.
+    """
+
+    def __init__(
+        self,
+        make: Callable[[Endpoint, random.Random], Node],
+        options: Options,
+        happened: Callable[[Event], None],
+        ended: Callable[[BaseException | None], None],
+    ) -> None:
+        self._make = make
+        self._options = options
+        self._counts: Counter[str] = Counter()
+        self._registration: Registration | None = None
+        self._proofs: DirectoryProofs | None = None
+        self._uses_lease = False
+        self._has_begun = False
+        """Whether :meth:`join` was called. Until then this process is no seed: it would found no cluster."""
+        seeds = options.seeds
+        if isinstance(seeds, Directory):
+            self._registration = seeds.open(options.cluster_name)
+            if not seeds.only_sends:
+                from rapid._member.runtime.directory_proofs import DirectoryProofs
+
+                self._proofs = DirectoryProofs(self._registration, seeds.path, options.cluster_name)
+            seeds = self._registration
+        # a certificate contains the name that was dialled, and not the addresses behind it
+        as_written = options.tls is not None and options.tls.server_name is None
+        timeout, wait = lookup_timeout(options.settings), options.witness_wait
+        self._discovery: Discovery | None = None
+        if isinstance(seeds, Witnessing) and wait is not None:
+            self._discovery = WitnessedDiscovery(seeds, wait, timeout, self._counts)
+        elif seeds is not None:
+            self._discovery = Discovery(seeds, timeout, self._counts, as_written=as_written)
+        self._discovering: asyncio.Task[None] | None = None
+        self._known_as: Endpoint | None = None
+        self._seeds: Sequence[Endpoint] = ()
+        self._silent_seeds: list[Endpoint] = []
+        """The seeds that were silent at the founding, while their refusals may still arrive."""
+        self._happened = happened
+        self._ended = ended
+        self._stopping = asyncio.Event()
+        self._error: BaseException | None = None
+        self._core: Node | None = None
+        self._installed: Configuration | None = None
+        self._joined_at = 0.0
+        self._checks: HealthChecks | None = None
+        if options.health_check is not None:
+            from rapid._member.runtime.health_checks import HealthChecks
+
+            self._checks = HealthChecks(
+                options.health_check, options.settings.probe_timeout, self._health_checked, self._counts
+            )
+        self._state_file: StateFile | None = None
+        self.restored: DurableState | None = None
+        """The stored state from which this process resumes, until :meth:`join` passes it to the node."""
+        self._transport: Transport | None = None
+        self._inbox = Inbox(self._receive, self.call)
+        self._timer: asyncio.TimerHandle | None = None
+        self._limit: asyncio.TimerHandle | None = None
+        self._silence_timer: asyncio.TimerHandle | None = None
+        self._finished: Future[None] = uncancellable_future()
+        self._bound: Future[Endpoint] = uncancellable_future()
+        self.environment: Environment = environment()
+        """The clocks and the randomness of the process that the member belongs to."""
+        self._loop_thread = self.environment.library_loop()
+        self._loop = self._loop_thread.enter(self._lost)
+        self.stalls = StallWatch(options, self._loop, self.environment.clock, self._counts)
+
+    def start(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
+        """Start, exactly once. The result is the endpoint that other members use for this node.
+
+        The future fails with :class:`BindError` when the port cannot be bound, with :class:`TLSError` when
+        the certificates are not valid, and with :class:`StateFileError` when the state cannot be read; the
+        driver has then ended.
+        """
+        submit(self._main(listen, advertise), self._loop)
+        return self._bound
+
+    def join(self) -> None:
+        """Resolve the seeds and join through them; without seeds, start a cluster. Thread-safe.
+
+        A process that has the state of a member goes on as that member instead.
+        """
+        self.call(self._begin)
+        if self.restored is not None:
+            self.call(self._restore)
+        elif self._discovery is None:
+            self.call(lambda: self._turn(lambda core, now: core.start(now)))
+        else:
+            self.call(lambda: self._look_up(lambda core, seeds, now: core.join(seeds, now)))
+
+    def force_new_cluster(self) -> None:
+        """Make the node, a member, form a new cluster of the members that it reaches. Thread-safe."""
+        self.call(lambda: self._turn(lambda core, now: core.force_new_cluster(now)))
+
+    def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
+        """Make the node ask for an update. Only on the driver's thread."""
+        self._turn(lambda core, now: core.update(now, metadata=metadata, votes=votes))
+
+    def use_lease(self, used: bool) -> None:
+        """Make the node keep a lease, or no longer. Only on the driver's thread."""
+        self._uses_lease = used
+        self._turn(lambda core, now: core.use_lease(used, now))
+
+    def share_deadline(self) -> None:
+        """Record that another process may work until this member's lease ends. Thread-safe."""
+        if self._proofs is not None:
+            self._proofs.share_deadline()
+
+    def has_stopped_work(self, node_id: NodeId) -> bool:
+        """Return whether a member has provably ended with all its work. Only on the driver's thread."""
+        return self._registration is not None and self._registration.has_stopped_work(node_id)
+
+    def release(self, cluster_id: str, version: int) -> None:
+        """Pass a release of the application on to the node. Only on the driver's thread."""
+        self._turn(lambda core, now: core.release(ClusterId.parse(cluster_id), version, now))
+
+    def call_node(self, step: Callable[[Node, float], None]) -> None:
+        """Pass ``step(node, now)`` to the node as one input. Thread-safe."""
+        self.call(lambda: self._turn(step))
+
+    def leave(self, timeout: float, limit: float) -> None:
+        """Make the node leave; it reports ``Left`` when it has finished. Thread-safe."""
+        self.call(lambda: self._leave(timeout, max(0.0, limit)))
+
+    def stop(self, within: float = 0.0) -> Future[None]:
+        """Stop after ``within`` seconds, by default at once. The future is done when the port is free.
+
+        Thread-safe, and may be called repeatedly: only the first delay counts, but 0 always stops at once.
+        """
+        self.call(lambda: self._stop(within))
+        return self._finished
+
+    @property
+    def transport(self) -> Transport:
+        """The transport, once the port is bound."""
+        assert self._transport is not None, "start() has bound the port"
+        return self._transport
+
+    @property
+    def seeds(self) -> Sequence[Endpoint]:
+        """The addresses of the seeds at the last look-up."""
+        return self._seeds
+
+    @property
+    def loopback_problem(self) -> str | None:
+        """Why the seeds on other hosts cannot reach this member, if it listens only on loopback."""
+        return None if self._discovery is None else self._discovery.loopback_problem
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the node takes no inputs any more."""
+        return self._stopping.is_set()
+
+    def counts(self) -> Counter[str]:
+        """Return a copy of the counters of the node and the transport. Thread-safe."""
+        core = self._core
+        # copying a dict is atomic under the interpreter's lock, adding two is not
+        own = Counter(dict(self._counts)) + self.stalls.counts()
+        return own + Counter(dict(core.stats) if core is not None else {})
+
+    def count(self, what: str, times: int = 1) -> int:
+        """Increment a counter of :meth:`counts`, and return its new value. Only on the driver's thread."""
+        self._counts[what] += times
+        return self._counts[what]
+
+    def seed_errors(self) -> list[str]:
+        """Explain to people why seeds cannot be reached, if known. Only on the driver's thread."""
+        found = self._discovery.seed_errors() if self._discovery is not None else {}
+        for seed in self._seeds:
+            if self._transport is not None and (last_error := self._transport.last_error(seed)):
+                found.setdefault(str(seed), last_error)
+        return [f"{what}: {last_error}" for what, last_error in found.items()]
+
+    def call(self, function: Callable[[], object]) -> None:
+        """Schedule a function on the driver's event loop; ignored once the driver has ended. Thread-safe."""
+        if not self._finished.done():
+            self._loop.call_soon_threadsafe(function)
+
+    def call_later(self, delay: float, function: Callable[[], object]) -> None:
+        """The same after ``delay`` seconds."""
+        self.call(lambda: self._loop.call_later(delay, function))
+
+    # the remaining methods run on the driver's thread
+
+    async def _main(self, listen: Endpoint, advertise: Endpoint | None) -> None:
+        try:
+            await self._serve(listen, advertise)
+        except BaseException as error:
+            self._error = self._error or error
+            if self._bound.done():
+                log.exception("the member failed and is closed", listen=str(listen))
+        finally:
+            self._loop_thread.leave(self._lost)
+            self._end()
+
+    def _lost(self, error: BaseException | None) -> None:
+        """End because the event loop runs nothing anymore."""
+        self._error = self._error or error
+        if self._transport is not None:
+            self._transport.abandon()
+        self._end()
+
+    def _end(self) -> None:
+        if self._finished.done():
+            return
+        self.stalls.stop()
+        try:
+            if self._proofs is not None:
+                self._proofs.close(works_on=self._uses_lease and not self.environment.is_dead)
+            elif self._registration is not None:
+                self._registration.close()
+            if self._state_file is not None:
+                self._state_file.close()
+        finally:  # whoever waits for the end hears of it in any case
+            if not self._bound.done():
+                self._bound.set_exception(
+                    self._error or StateError("the member was closed before it listened")
+                )
+            self._ended(self._error)
+            self._finished.set_result(None)
+
+    async def _serve(self, listen: Endpoint, advertise: Endpoint | None) -> None:
+        options = self._options
+        transport = Transport(
+            options.settings, self._received, self._send_failed, self._counts, options.tls, self._refusal
+        )
+        self._transport = transport
+        failures = getattr(options.failure_detector, "failures", options.settings.detector_failures)
+        transport.spares.tolerates_a_miss = failures != 1
+        transport.is_joiner, transport.patience = self._is_joiner, self._patience
+        transport.busy_peers.runs = self._peer_runs
+        try:
+            me = await bind_port(transport, listen)
+            if self._discovery is not None:
+                transport.resolver.look_up = self._discovery.look_up
+                self._discovery.listener = await Listener.locate(me)
+            if advertise == AUTO:
+                seeds = options.seeds if self._registration is None else None  # those are on this host
+                me = await detect_address(me, seeds, options.settings, self._stopping)
+            elif advertise is not None:
+                me = Endpoint(advertise.host, advertise.port or me.port)
+            self._known_as = me
+            if options.state is not None:
+                from rapid._member.runtime.state_file import StateFile
+
+                with self.stalls.disk.time_write(options.state):
+                    self._state_file = StateFile(options.state, options.cluster_name)
+                self.restored = self._state_file.load(me, options.settings.k, options.cluster_id)
+            self._core = self._make(me, random.Random(self.environment.random.getrandbits(128)))
+            if self._registration is not None:
+                self._registration.register(me)
+            elif options.votes and options.seeds and not (listen.port or (advertise and advertise.port)):
+                log.warning(RANDOM_PORT, local=str(me), remedy=RANDOM_PORT_REMEDY)
+            await transport.serve(me)
+            self._bound.set_result(me)
+            await self._stopping.wait()
+        finally:
+            for timer in (self._timer, self._limit, self._silence_timer):
+                if timer is not None:
+                    timer.cancel()
+            if self._discovering is not None:
+                self._discovering.cancel()
+            if self._discovery is not None:
+                self._discovery.close()
+            if self._checks is not None:
+                await self._checks.close()
+            await transport.close(is_planned_stop=options.durable and self._error is None)
+
+    def _begin(self) -> None:
+        self._has_begun = True
+        if self._core is not None:
+            self._register(self._core)
+        if isinstance(self._discovery, WitnessedDiscovery) and not self.is_stopping:
+            assert self._known_as is not None, "join() comes after start() has bound the port"
+            self._discovery.start(self._known_as, self._on_list, lambda: self._installed is not None)
+
+    def _on_list(self, addresses: Sequence[Endpoint], asked_at: float, details: Details) -> bool:
+        self._turn(lambda core, now: core.on_listed(addresses, asked_at, now, details))
+        return self._core is not None and self._core.witness_obstacle(clock()) is not None
+
+    def _register(self, core: Node) -> None:
+        """Bring this member's entry in the directory up to date."""
+        if self._registration is not None and self._has_begun:
+            # with a state file, another process may go on under the same node id
+            node_ids = () if self._options.durable else tuple(filter(None, (core.node_id, core.joining_id)))
+            self._registration.update(node_ids, is_seed=core.member.votes)
+
+    def _check_directory(self) -> None:
+        """Look for members that have ended, without waiting for the node's next look-up."""
+        if self._registration is not None:
+            self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
+
+    def _restore(self) -> None:
+        """Go on at once, because the seeds may be looked up in vain."""
+        state, me = self.restored, self._known_as
+        assert state is not None, "join() is called once"
+        assert me is not None, "start() has bound the port"
+        self._turn(lambda core, now: core.restore(state, now))
+        self.restored = None
+        if self._discovery is None:  # it has founded its cluster, and is the seed of the others
+            self._turn(lambda core, now: core.on_discovered([me], now))
+        else:
+            self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
+
+    def _leave(self, timeout: float, limit: float) -> None:
+        if self._discovering is not None:
+            # a leaving member does not look for a cluster
+            self._discovering.cancel()
+        self._turn(lambda core, now: core.leave(now, timeout, limit))
+
+    def _stop(self, within: float) -> None:
+        if within <= 0:
+            self._stopping.set()
+        elif self._limit is None:
+            self._limit = self._loop.call_later(within, self._stopping.set)
+
+    def _received(self, messages: list[Message], token: Hashable) -> None:
+        if self.restored is not None:
+            return  # an answer would have a new node id, and the others would remove the member
+        self._clear_silence(messages[-1].sender)
+        self._inbox.put(messages, token)
+
+    def _receive(self, ready: list[Received]) -> None:
+        def receive(core: Node, now: float) -> None:
+            for message, token in ready:
+                core.receive(message, now, token)
+
+        self._turn(receive)
+
+    def _refusal(self, header: Header) -> str | None:
+        assert self._core is not None, "the node exists before anything is received"
+        return self._core.refusal(header)
+
+    def _send_failed(self, endpoint: Endpoint, refused: bool) -> None:
+        self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused))
+        if refused:
+            self._clear_silence(endpoint)
+            self._check_directory()
+
+    def _clear_silence(self, endpoint: Endpoint) -> None:
+        if endpoint in self._silent_seeds:
+            self._silent_seeds.remove(endpoint)
+
+    def _report_silent_seeds(self) -> None:
+        seeds, self._silent_seeds = tuple(self._silent_seeds), []
+        if seeds:
+            self._happened(FoundedBesideSilentSeeds(seeds))
+
+    def _peer_runs(self, endpoint: Endpoint, probe: Probe) -> None:
+        if probe.target != ANY_NODE and not self._is_joiner(endpoint, probe):
+            self._turn(lambda core, now: core.on_busy(endpoint, probe.target, probe.sequence, now))
+
+    def _health_checked(self, member: Member, sequence: int, passed: bool) -> None:
+        self._turn(
+            lambda core, now: core.on_health_checked(member.endpoint, member.node_id, sequence, passed, now)
+        )
+
+    def _look_up(self, then: Callable[[Node, Sequence[Endpoint], float], None]) -> None:
+        """Resolve the seeds, unless that is already in progress, and pass them to the node."""
+        if self._discovery is not None and (self._discovering is None or self._discovering.done()):
+            self._discovering = self._loop.create_task(self._discover(then))
+
+    async def _discover(self, then: Callable[[Node, Sequence[Endpoint], float], None]) -> None:
+        assert self._discovery is not None
+        assert self._known_as is not None, "join() comes after start() has bound the port"
+        seeds = await self._discovery.addresses(self._known_as, reuse := self._allow_reuse())
+        if reuse and not self._allow_reuse():  # a first lease may wait for this look-up
+            seeds = await self._discovery.addresses(self._known_as)
+        self._seeds = seeds
+        self.transport.openings.seeds = frozenset(seeds)
+        log.debug("seeds looked up", local=str(self._known_as), seeds=[str(seed) for seed in seeds])
+        self._turn(lambda core, now: then(core, seeds, now))
+        if self._registration is not None and (ended := self._registration.ended):
+            self._turn(lambda core, now: core.on_ended(ended, now))
+        if (proofs := self._proofs) is not None:
+            self._turn(lambda core, now: core.rule_out_rivals(proofs.is_only_cluster, now))
+
+    def _allow_reuse(self) -> Reuse | None:
+        """Let an idle member resolve names less often. Exclusive work relies on prompt look-ups."""
+        core, view = self._core, self._installed
+        if core is None or view is None or core.epoch is None or core.epoch.quorum_lost:
+            return None
+        if self._uses_lease or any(view.summarise(_any_offers)):
+            return None
+        # clusters that were founded together merge only while they are young
+        seconds = min((clock() - self._joined_at) / 4, REUSE * self._options.settings.seed_probe_interval)
+        return Reuse(seconds, lambda address: self.transport.aliases.find_responder(address) in view)
+
+    def _turn(self, step: Callable[[Node, float], None]) -> None:
+        """Pass one input to the node, then carry out all its outputs."""
+        core = self._core
+        if core is None or self._stopping.is_set():
+            return
+        try:
+            step(core, clock())
+            self._register(core)
+            for output in core.drain():
+                self._do(output)
+            self._arm(core.deadline())
+        except StateFileError as error:
+            log.error(
+                "the member cannot save its state and is closed", local=str(self._known_as), reason=str(error)
+            )
+            self._error = error
+            self._stopping.set()
+        except BaseException as error:
+            # the node's state may be inconsistent now; ended() reports the error to the application
+            log.exception("the member failed and is closed", node_id=str(core.node_id))
+            self._error = error
+            self._stopping.set()
+
+    def _do(self, output: Output) -> None:
+        assert self._transport is not None, "the transport is created before the node"
+        match output:
+            case Send(to, message):
+                self._transport.send(to, message)
+            case Reply(token, message):
+                self._transport.reply(token, message)
+            case Notify(Rejected(reason, sender)):
+                log.debug("a message was rejected", reason=reason, sender=sender and str(sender))
+            case Notify(Flooded(reason, version)):
+                log.info("flooding the gossip", local=str(self._transport.me), reason=reason, version=version)
+            case Notify(FoundedBesideSilentSeeds(seeds)) if wait := self._transport.slowest_refusal:
+                self._silent_seeds = list(seeds)
+                self._silence_timer = self._loop.call_later(wait, self._report_silent_seeds)
+            case Notify(event):
+                if isinstance(event, Installed):
+                    self._on_installed(event)
+                elif isinstance(event, LeaseRenewed) and self._proofs is not None:
+                    self._proofs.leased_until = max(self._proofs.leased_until, event.until)
+                self._happened(event)
+            case Save(state):
+                assert self._state_file is not None, "the node saves its state only when there is a file"
+                with self.stalls.disk.time_write(self._state_file.path):
+                    self._state_file.save(state)
+            case Discover():
+                self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
+            case HealthCheckRequest(member, sequence):
+                assert self._checks is not None, "the node requests health checks only when one is configured"
+                self._checks.begin(member, sequence)
+
+    def _on_installed(self, event: Installed) -> None:
+        if self._installed is None or self._installed.cluster_id != event.configuration.cluster_id:
+            self._joined_at = clock()
+        self._installed = event.configuration
+        self.transport.release_seeds()
+        if self._proofs is not None:
+            self._proofs.follow(event)
+        self._check_directory()
+        if self._checks is not None:
+            self._checks.forget_removed(event.configuration)
+
+    def _patience(self) -> float:
+        return 1.0 if self._core is None else self._core.patience
+
+    def _is_joiner(self, endpoint: Endpoint, probe: Probe) -> bool:
+        member = None if self._installed is None else self._installed.member(endpoint)
+        return probe.target != ANY_NODE and (member is None or member.node_id != probe.target)
+
+    def _arm(self, deadline: float | None) -> None:
+        """Make the timer fire at the deadline or earlier; when it fires early, it is set again."""
+        if deadline is None:
+            return
+        timer, at = self._timer, self._loop.time() + deadline - clock()
+        if timer is not None:
+            if timer.when() <= at + TIMER_RESOLUTION:
+                return
+            timer.cancel()
+        self._timer = self._loop.call_at(at, self._fire)
+
+    def _fire(self) -> None:
+        self._timer = None
+        core = self._core
+        assert core is not None, "only a node's deadline sets the timer"
+        deadline = core.deadline()
+        if deadline is not None and deadline > clock():
+            self._arm(deadline)
+        else:
+            self._turn(lambda core, now: core.wake(now))
+
+
+def _any_offers(members: tuple[Member, ...]) -> bool:
+    return any(map(has_offers, members))

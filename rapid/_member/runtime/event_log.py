@@ -1,0 +1,425 @@
+"""Logs the lifecycle of a member: joining, each view, a lost quorum, its end.
+
+Events that stop the application's work are reported: each prints one line without a logging configuration.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Mapping, Sequence
+
+from rapid._base.log import log
+from rapid._member.runtime.causes import ENDED, FASTER_DISK, explain_join
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import Endpoint, is_durable
+from rapid.protocol.outputs import (
+    Event,
+    Evicted,
+    FoundedBesideSilentSeeds,
+    JoinDelayed,
+    JoinFailed,
+    LeaveDelayed,
+    Left,
+    MergeFailed,
+    NetworkQuality,
+    OtherClusterFound,
+    Outranked,
+    QuorumLost,
+    QuorumRestored,
+    VotersDropped,
+    VotersMissing,
+)
+from rapid.views.view import View, ViewChange, ViewGap
+
+NAMES_LIMIT = 20
+"""The most members named in one log entry. Only the number of the others is given."""
+QUORUM_REMEDY = "repair the network or restart the missing voters; 'rapid status' asks all members"
+WITNESS_REMEDY = (
+    "this member continues by itself once the witness has not listed the missing voters for {wait:g} s; "
+    "if they stay listed, repair the network or have the platform remove them"
+)
+ENDED_REMEDY = "none: the seeds found a new cluster by themselves, or else their logs say why not"
+SECOND_CLUSTER = (
+    "two clusters were founded separately: with different seeds, while the seeds were cut off, or by"
+    " restarted voters beside members that have not moved"
+)
+CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
+NOT_MERGED = "another cluster has not let this member in, which stays in its own"
+LEFT_BEHIND = "this member has lost its quorum, and other processes have formed a cluster without it"
+LEFT_BEHIND_REMEDY = "restart this member, unless it moves there by itself, as members with a cluster_name do"
+WITNESSED_CLUSTER = "a second cluster was founded, which is normal while members recover with a witness"
+WITNESSED_CLUSTER_REMEDY = (
+    f"the two should merge by themselves; if 'rapid status' keeps showing both, {CLUSTERS_REMEDY}"
+)
+
+
+class Lifecycle:
+    """Logs the events of one member. Used on the driver's thread."""
+
+    def __init__(self, witness_wait: float | None = None) -> None:
+        self._remedy = QUORUM_REMEDY if witness_wait is None else WITNESS_REMEDY.format(wait=witness_wait)
+        self._rival_reason = SECOND_CLUSTER if witness_wait is None else WITNESSED_CLUSTER
+        self._rival_remedy = CLUSTERS_REMEDY if witness_wait is None else WITNESSED_CLUSTER_REMEDY
+        self._local = ""
+        """This member's endpoint, which tells the members of one process apart."""
+        self._view: View | None = None
+        self._is_member = False
+        self._has_quorum = True
+        self.is_leaving = False
+        """A leaver may see others end just before it learns of the decision. A failed leave is reported."""
+        self._seats: list[Endpoint] = []
+        self._has_reported_join = self._has_reported_quorum = False
+        self._reported_cluster: str | None = None
+        """The last other cluster that was reported. A member finds it, and may then be outranked by it."""
+
+    def listening(self, local: Endpoint, node_id: object) -> None:
+        """Log that the port is bound."""
+        self._local = str(local)
+        log.debug("listening", local=self._local, node_id=str(node_id))
+
+    def view_changed(self, change: ViewChange | ViewGap) -> None:
+        """Log a new view, given the change that notifies the application of it."""
+        before, self._view = self._view, change.view
+        was_member, self._is_member = self._is_member, True
+        if not log.is_enabled_for(logging.INFO):
+            return
+        view = change.view
+        if not was_member:
+            log.info(
+                "joined",
+                local=self._local,
+                cluster_id=view.cluster_id,
+                version=view.version,
+                size=view.size,
+                rejoined=before is not None,
+            )
+        elif before is not None and before.cluster_id != view.cluster_id:
+            log.info(
+                "now in another cluster",
+                local=self._local,
+                cluster_id=view.cluster_id,
+                version=view.version,
+                size=view.size,
+                previous=before.cluster_id,
+            )
+        elif isinstance(change, ViewGap):
+            assert before is not None, "a member has had a view"
+            changed = view.since(before)
+            log.info(
+                "views skipped",
+                local=self._local,
+                cluster_id=view.cluster_id,
+                version=view.version,
+                size=view.size,
+                skipped=change.skipped,
+                joined=_named(sorted(member.endpoint for member in changed.joined)),
+                removed=_named(removal.endpoint for removal in changed.removed),
+                updated=_named(sorted(member.endpoint for member in changed.updated)),
+            )
+        elif (
+            before is not None
+            and view.agreed_values != before.agreed_values
+            and view.members == before.members
+        ):
+            log.debug("agreed values changed", local=self._local, version=view.version)
+        else:
+            failed = [gone for gone in change.removed if not gone.left]
+            log.info(
+                "view changed",
+                local=self._local,
+                cluster_id=view.cluster_id,
+                version=view.version,
+                size=view.size,
+                joined=_named(member.endpoint for member in change.joined),
+                left=_named(gone.endpoint for gone in change.removed if gone.left),
+                failed=_named(gone.endpoint for gone in failed),
+                reasons=[gone.reason or "unknown" for gone in failed[:NAMES_LIMIT]],
+                updated=_named(member.endpoint for member in change.updated),
+            )
+
+    def health_checks_differ(self, observers: Iterable[Endpoint], *, has_one: bool) -> None:
+        """Log that these observers lack the health check that this member has, or the reverse."""
+        log.warning(
+            "only some members have a health check",
+            local=self._local,
+            differing=_named(observers),
+            reason=f"this member has {'a' if has_one else 'no'} health_check, unlike these observers",
+            consequence="an unhealthy member may stay in the view",
+            remedy="give health_check to all members, also those without a vote, or use self_check",
+        )
+
+    def seats_changed(self, configuration: Configuration) -> None:
+        """Log each seat that is new or gone. Both change the quorum, and no view shows them."""
+        before, self._seats = self._seats, [seat.endpoint for seat in configuration.seats]
+        for seat in self._seats:
+            if seat not in before:
+                log.warning(
+                    "a stopped voter keeps its seat, and counts for the quorum",
+                    local=self._local,
+                    endpoint=str(seat),
+                    remedy="start it again, or release the seat if it will not return",
+                )
+        for seat in before:
+            if configuration.participant(seat) is None:  # otherwise it is still seated, or has returned
+                log.warning("a stopped voter's seat was released", local=self._local, endpoint=str(seat))
+
+    def still_joining(self, seconds: float, reason: str) -> None:
+        """Report that the first join takes long, unless the node's own warning has."""
+        if not self._has_reported_join:
+            self._has_reported_join = True
+            log.report(
+                logging.WARNING,
+                "joining takes long",
+                local=self._local,
+                seconds=round(seconds, 1),
+                reason=reason,
+                rejoining=False,
+            )
+
+    def still_without_quorum(self, cause: str) -> None:
+        """Report the loss of the quorum, once until it is restored."""
+        if not self._has_reported_quorum and self._view is not None:
+            self._has_reported_quorum = True
+            remedy = FASTER_DISK if cause.endswith(FASTER_DISK) else self._remedy
+            log.report(
+                logging.WARNING,
+                "quorum lost",
+                local=self._local,
+                version=self._view.version,
+                size=self._size,
+                reason=cause.removesuffix(f"; {remedy}"),
+                consequence="no member can join or be removed, and exclusive work stops",
+                remedy=ENDED_REMEDY if cause == ENDED else remedy,
+            )
+
+    def no_founder(self, problem: str) -> None:
+        """Report why no new cluster replaces this member's ended one."""
+        log.report(logging.WARNING, "no new cluster can be founded", local=self._local, reason=problem)
+
+    def reachability_changed(self, lost: Mapping[Endpoint, str], regained: Sequence[Endpoint]) -> None:
+        """Log the members that have become unreachable, with the errors, and those that no longer are."""
+        for peer, reason in lost.items():
+            log.warning("a member cannot be reached", local=self._local, peer=str(peer), reason=reason)
+        for peer in regained:
+            log.info("a member is no longer unreachable", local=self._local, peer=str(peer))
+
+    def tls_differs(self, peer: Endpoint, reason: str) -> None:
+        """Report a running process with which no handshake succeeds."""
+        log.report(
+            logging.WARNING,
+            "the secret or TLS of a peer differs",
+            local=self._local,
+            peer=str(peer),
+            reason=reason,
+            consequence="the two members cannot be in one cluster, and each may run the same exclusive work",
+        )
+
+    def work_blocked(self, reason: str | None, *, is_expected: bool = False) -> None:
+        """Report why the work of a healthy member cannot be served. With None, that is over."""
+        if reason is None:
+            log.info("this member's work is no longer blocked", local=self._local)
+        elif is_expected:
+            log.warning("this member's work is blocked", local=self._local, reason=reason)
+        else:
+            log.report(logging.WARNING, "this member's work is blocked", local=self._local, reason=reason)
+
+    def happened(self, event: Event, seed_errors: Sequence[str], cause: str = "") -> None:
+        """Log an event without a view.
+
+        ``seed_errors`` explains why seeds cannot be reached, if known. ``cause`` is the likely cause of an
+        eviction or a lost quorum; a member that has just resumed from its state file has none.
+        """
+        match event:
+            case JoinDelayed(waited, reason, rejoining=False) if not self._has_reported_join:
+                self.still_joining(waited, explain_join(reason, seed_errors))
+            case JoinDelayed(waited, reason, rejoining):
+                log.warning(
+                    "joining takes long",
+                    local=self._local,
+                    seconds=round(waited, 1),
+                    reason=explain_join(reason, seed_errors),
+                    rejoining=rejoining,
+                )
+            case JoinFailed(reason) if self._view is not None:
+                log.report(
+                    logging.WARNING,
+                    "the member could not join again and is closed",
+                    local=self._local,
+                    reason=explain_join(reason, seed_errors),
+                )
+            case Evicted():
+                self._evicted(event, cause)
+            case QuorumLost():
+                self._quorum_lost(event, cause)
+            case QuorumRestored(version):
+                self._has_quorum, self._has_reported_quorum = True, False
+                log.info("quorum restored", local=self._local, version=version, size=self._size)
+            case Left() | LeaveDelayed():
+                self._leaving(event)
+            case VotersDropped(cluster_id, voters):
+                log.report(
+                    logging.WARNING,
+                    "continuing without the voters that the witness has dropped",
+                    local=self._local,
+                    cluster_id=cluster_id,
+                    voters=_named(voters),
+                )
+            case VotersMissing(voters, needed) if voters and not self.is_leaving:
+                log.warning("waiting for voters", local=self._local, voters=_named(voters), needed=needed)
+            case FoundedBesideSilentSeeds(seeds):
+                log.report(
+                    logging.WARNING,
+                    "founded beside silent seeds",
+                    local=self._local,
+                    seeds=_named(seeds),
+                    reason="another cluster may exist there, and run the same exclusive work",
+                    remedy="none if they are down; otherwise repair the network, and set bootstrap_expect",
+                )
+            case OtherClusterFound() | MergeFailed() | Outranked() | NetworkQuality():
+                self._surroundings(event)
+
+    def ended(self, error: BaseException | None) -> None:
+        """Log that the member has ended and its port is free. Its error was logged where it occurred."""
+        if not self._local:
+            # it never listened, and the caller of bind() has received the error
+            return
+        if self._is_member and error is None:
+            log.info("closed without leaving", local=self._local)
+        else:
+            log.debug("closed", local=self._local)
+        self._is_member = False
+
+    def _leaving(self, event: Left | LeaveDelayed) -> None:
+        if isinstance(event, LeaveDelayed):
+            log.report(
+                logging.WARNING,
+                "the leave takes longer, because the others may need this member's vote",
+                local=self._local,
+                voters=_named(event.silent),
+                seconds=round(event.seconds, 1),
+            )
+        elif self._is_member:
+            self._is_member = False
+            log.info("left", local=self._local, agreed=event.agreed)
+
+    def _quorum_lost(self, event: QuorumLost, cause: str) -> None:
+        self._has_quorum = False
+        if self.is_leaving:
+            log.info("quorum lost", local=self._local, version=event.version, size=self._size)
+        elif cause and not self._has_reported_quorum:
+            self.still_without_quorum(cause)
+        else:
+            log.warning("quorum lost", local=self._local, version=event.version, size=self._size)
+
+    def _evicted(self, event: Evicted, cause: str) -> None:
+        self._is_member = False
+        if cause:
+            log.report(
+                logging.WARNING,
+                "evicted",
+                local=self._local,
+                cluster_id=event.cluster_id,
+                version=event.version,
+                rejoining=event.rejoining,
+                reason=cause,
+            )
+        else:  # as after each restart with a state file
+            log.warning(
+                "evicted",
+                local=self._local,
+                cluster_id=event.cluster_id,
+                version=event.version,
+                rejoining=event.rejoining,
+                reason="it was removed while it was stopped",
+            )
+
+    def _surroundings(self, event: OtherClusterFound | MergeFailed | Outranked | NetworkQuality) -> None:
+        match event:
+            case NetworkQuality(degraded=True) if self._view and any(map(is_durable, self._view.voters)):
+                remedy = "run 'rapid status', because slow writes of the voters' state files look the same"
+                log.warning("the network is degraded", local=self._local, remedy=remedy)
+            case NetworkQuality(degraded=True):
+                log.warning("the network is degraded", local=self._local)
+            case NetworkQuality():
+                log.info("the network is no longer degraded", local=self._local)
+            case Outranked(None):
+                log.info("this cluster is no longer outranked", local=self._local)
+            case Outranked(rival, contact, recent=True):  # as after each restart of the only seed
+                log.info(
+                    "an older cluster outranks this new one",
+                    local=self._local,
+                    endpoint=str(contact),
+                    cluster_id=str(rival),
+                )
+            # a member without a quorum is about to move there, or else reports OtherClusterFound
+            case Outranked(rival, contact) if self._has_quorum and self._is_new_cluster(str(rival)):
+                log.report(
+                    logging.WARNING,
+                    "another cluster outranks this one, which does no exclusive work",
+                    local=self._local,
+                    endpoint=str(contact),
+                    cluster_id=str(rival),
+                    reason=self._rival_reason,
+                    remedy=self._rival_remedy,
+                )
+            case Outranked(rival, contact):
+                log.warning(
+                    "another cluster outranks this one, which does no exclusive work",
+                    local=self._local,
+                    endpoint=str(contact),
+                    cluster_id=str(rival),
+                )
+            case OtherClusterFound(endpoint, cluster_id, size, merging=True):
+                log.info(
+                    "merging into another cluster",
+                    local=self._local,
+                    endpoint=str(endpoint),
+                    cluster_id=str(cluster_id),
+                    size=size,
+                )
+            case OtherClusterFound(endpoint, cluster_id, size) if self._is_new_cluster(cluster_id):
+                log.report(
+                    logging.WARNING,
+                    "another cluster was found",
+                    local=self._local,
+                    endpoint=str(endpoint),
+                    cluster_id=str(cluster_id),
+                    size=size,
+                    reason=self._rival_reason if self._has_quorum else LEFT_BEHIND,
+                    remedy=self._rival_remedy if self._has_quorum else LEFT_BEHIND_REMEDY,
+                )
+            case OtherClusterFound(endpoint, cluster_id, size):
+                log.warning(
+                    "another cluster was found",
+                    local=self._local,
+                    endpoint=str(endpoint),
+                    cluster_id=str(cluster_id),
+                    size=size,
+                )
+            case MergeFailed():
+                self._merge_failed(event)
+
+    def _merge_failed(self, event: MergeFailed) -> None:
+        endpoint, cluster_id = str(event.endpoint), str(event.cluster_id)
+        if event.is_obsolete:
+            log.info(
+                NOT_MERGED, local=self._local, endpoint=endpoint, cluster_id=cluster_id, reason=event.reason
+            )
+        else:
+            log.warning(
+                NOT_MERGED, local=self._local, endpoint=endpoint, cluster_id=cluster_id, reason=event.reason
+            )
+
+    def _is_new_cluster(self, cluster_id: str) -> bool:
+        before, self._reported_cluster = self._reported_cluster, cluster_id
+        return before != cluster_id
+
+    @property
+    def _size(self) -> int:
+        return 0 if self._view is None else self._view.size
+
+
+def _named(endpoints: Iterable[Endpoint]) -> list[str]:
+    everyone = list(endpoints)
+    names = [str(endpoint) for endpoint in everyone[:NAMES_LIMIT]]
+    return [*names, f"{len(everyone) - NAMES_LIMIT} more"] if len(everyone) > NAMES_LIMIT else names

@@ -1,0 +1,152 @@
+"""The selector of the library's event loop: it notices a starvation, acts on it, and ends it."""
+
+from __future__ import annotations
+
+import socket
+import sys
+from functools import cache
+from math import inf
+from types import ModuleType
+from weakref import WeakSet
+
+from rapid._base.concurrency.originals import monotonic, selectors, sleep
+from rapid._base.log import log
+from rapid._base.system.unix import os
+from rapid._member.runtime.gil.meter import STALL, STRAY_WAKEUPS, Meter
+from rapid._member.runtime.gil.patience import Patience
+
+REVIEW = 10.0
+"""Seconds after a stall at which the starvation is over, unless most wake-ups have still had to wait."""
+RECOUNT = 2.0
+"""The most seconds between two counts of the waiting threads."""
+LINGER = 0.25
+"""The share of a switch interval for which the thread keeps the GIL without work, if the last wait was a
+stall. gRPC's threads confirm a write, or deliver the next frame, in that time."""
+OVERDUE = 0.02
+"""Seconds by which the thread must be late for another one to step aside."""
+STEP_ASIDE, ATTEMPTS = 0.001, 5
+"""Seconds for which another thread then releases the GIL, and how often at most."""
+
+
+@cache
+def _load_system_calls() -> ModuleType | None:
+    try:
+        from rapid._member.runtime.gil import system_calls
+    except (ImportError, OSError, AttributeError) as error:  # Python lacks ctypes, or is linked statically
+        log.warning("a busy interpreter may delay the member longer", reason=str(error))
+        return None
+    return system_calls
+
+
+class GilSelector(selectors.DefaultSelector):
+    """Takes a reading of the ``meter`` at each wake-up. A wait of ``STALL`` seconds begins a starvation."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.meter, self.patience = Meter(), Patience()
+        self.members: dict[object, bool] = {}
+        """The members on this loop, each with whether it allows a change of the switch interval."""
+        self.starvations = 0
+        self.signals = WeakSet[socket.socket]()
+        """The sockets through which gRPC and other threads wake the loop."""
+        self._due = inf
+        """When the thread should have taken its next reading."""
+        self._review_at = inf
+        """When to decide whether the thread is still starved; infinite while it is not."""
+        self._balance = 0
+        """The wake-ups since the last stall or review that had to wait, less those that had not."""
+        self._count_at = 0.0
+        self._linger = 0.0
+        self._calls: ModuleType | None = None
+        os.register_at_fork(after_in_child=self.stop)
+
+    @property
+    def is_starved(self) -> bool:
+        return self._review_at < inf
+
+    @property
+    def may_switch(self) -> bool:
+        """Whether all members allow a change of the switch interval."""
+        return all(self.members.copy().values())
+
+    def prepare(self) -> None:
+        """Load ctypes, which would slow a member's start, and takes long during a stall. Thread-safe."""
+        if self._calls is None and (calls := _load_system_calls()) is not None:
+            self._calls, self.patience.apply_slack = calls, calls.set_timer_slack
+            self.meter.wakeups_of_work = STRAY_WAKEUPS  # the start is over
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        limit = inf if timeout is None else max(timeout, 0.0)
+        if (began := monotonic()) > self._due:  # it has not slept for a while
+            self.read(began)
+        if self._review_at < inf and self._calls is not None:
+            found = list(self._calls.poll(self.get_map(), min(limit, self._linger)))
+            if found or limit <= self._linger:
+                return found
+        elif not limit:
+            return super().select(0)
+        self._due = began + limit
+        ready = super().select(timeout)
+        now = monotonic()
+        longest = min(limit, now - began)
+        self.read(now, 0.0 if ready else longest, longest)
+        return ready
+
+    def read(self, now: float, slept: float = 0.0, may_have_slept: float = 0.0) -> None:
+        """Take a reading, as :meth:`Meter.read` does, and act on it."""
+        wait = self.meter.read(now, self.patience.slack, slept, may_have_slept)
+        self._due, is_stall = now + OVERDUE, wait.seconds >= STALL
+        if is_stall or now >= self._count_at:
+            self._count_at = now + RECOUNT
+            # the first stall may be all that the load has lasted
+            waiters = self.meter.count_waiters(now, inf if self.is_starved else wait.seconds)
+            if is_stall and self._calls is None:  # the import is quicker with the right interval
+                self.patience.adjust(wait.step, waiters, may_switch=self.may_switch)
+                self.prepare()
+            if is_stall:
+                self._starve(now)
+            if self.is_starved:
+                self.patience.adjust(wait.step if is_stall else inf, waiters, may_switch=self.may_switch)
+        if self._review_at < inf and may_have_slept:
+            self._linger = LINGER * min(sys.getswitchinterval(), STALL) * is_stall
+            self._balance += 1 if wait.seconds else -1
+            if now >= self._review_at:
+                self._review(now)
+        if self._review_at == inf:
+            self.patience.rest()
+
+    def start(self) -> None:
+        """Begin on the calling thread, which may be a new one without slack."""
+        self.meter.restart()
+        self.patience.slack = 0.0
+
+    def stop(self) -> None:
+        """End any starvation, because the loop no longer runs."""
+        self._due = inf
+        if self.is_starved:
+            self._relax()
+
+    def step_aside(self) -> None:
+        """Let the library's thread take the GIL if it is overdue. For other threads."""
+        for _ in range(ATTEMPTS):
+            if monotonic() < self._due + OVERDUE:
+                return
+            sleep(STEP_ASIDE)
+
+    def _starve(self, now: float) -> None:
+        if not self.is_starved:
+            self.starvations += 1
+            if self._calls is not None:
+                for signal in self.signals:
+                    self._calls.keep_gil_in_reads(signal)
+        self._review_at, self._balance = now + REVIEW, 0
+
+    def _review(self, now: float) -> None:
+        if self._balance > 0:
+            self._review_at, self._balance = now + REVIEW, 0
+        else:
+            self._relax()
+
+    def _relax(self) -> None:
+        self._review_at, self._linger = inf, 0.0
+        self.patience.restore()

@@ -1,0 +1,86 @@
+"""The recent past of a member, which explains removals and answers operators."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from rapid._member.runtime.services.clock import clock
+from rapid.detection.alert import Alert, Status
+from rapid.detection.alert_rules import split_by_observer
+from rapid.overlay.bounded import BoundedDict
+from rapid.overlay.member import Endpoint, NodeId
+from rapid.views.removals import Heard, Removed, main_reason
+from rapid.views.view import View, ViewChange, ViewGap
+
+if TYPE_CHECKING:
+    from rapid.overlay.configuration import Configuration
+
+REMOVALS = 128
+"""The number of removals that are kept, each with its reports."""
+SUBJECTS = 1024
+"""The most members whose pending reports are kept."""
+EVICTIONS = 16
+"""The number of this member's own evictions that are kept."""
+
+
+class Journal:
+    """Is written on the library's thread. Other threads may copy ``removals`` and add a listener."""
+
+    def __init__(self) -> None:
+        self.removals: deque[Removed] = deque(maxlen=REMOVALS)
+        self.evictions: deque[tuple[float, str]] = deque(maxlen=EVICTIONS)
+        """When this member was evicted, and the likely cause."""
+        self.listeners: list[Callable[[Configuration, Alert], None]] = []
+        """Each gets every new alert, on the library's thread."""
+        self._reports = BoundedDict[NodeId, dict[tuple[Endpoint | None, Status], Heard]](SUBJECTS)
+
+    def alerted(self, about: Configuration, alert: Alert) -> None:
+        """Take a new alert of one observer, or that of all observers about a joiner in a crowd."""
+        for listener in tuple(self.listeners):
+            for report in split_by_observer(about, alert):
+                listener(about, report)
+        if alert.status in (Status.UP, Status.UPDATED):
+            return
+        key = alert.observer, Status.DOWN if alert.status is Status.WITHDRAWN else alert.status
+        reports = self._reports[alert.subject.node_id] = self._reports.get(alert.subject.node_id, {})
+        before = reports.pop(key, None)
+        if not alert.withdraws:
+            if before is not None and before.version == about.version:
+                alert = alert._replace(rings=alert.rings | before.alert.rings)
+            reports[key] = Heard(clock(), about.version, alert)
+
+    def reports_about(self, node_id: NodeId) -> tuple[Heard, ...]:
+        """Return the standing reports that this member has heard about a process."""
+        return tuple(self._reports.get(node_id, {}).values())
+
+    def list_reports(self) -> list[Heard]:
+        """Return all standing reports. Thread-safe: each copy is atomic."""
+        return [heard for reports in self._reports.copy().values() for heard in reports.copy().values()]
+
+    def record(self, change: ViewChange | ViewGap, before: View | None) -> ViewChange | ViewGap:
+        """Record the removals that lead to a view, and return the change with their reasons."""
+        view, explained = change.view, []
+        is_gap = isinstance(change, ViewGap)
+        skipped = change.skipped if isinstance(change, ViewGap) else None
+        is_same_cluster = before is not None and before.cluster_id == view.cluster_id
+        if isinstance(change, ViewChange):
+            removed = change.removed
+        else:
+            removed = view.since(before).removed if before is not None and is_same_cluster else ()
+        for removal in removed:
+            # what an absent member had heard before a gap is mostly its own reports about everybody
+            reports = () if is_gap else self.reports_about(removal.node_id)
+            explained.append(replace(removal, reason="left" if removal.left else main_reason(reports)))
+            self.removals.append(
+                Removed(clock(), explained[-1], view.cluster_id, view.version, skipped, reports)
+            )
+        # alerts about the new view may have come before it
+        for node_id, reported in tuple(self._reports.items()):
+            if not is_same_cluster or all(one.version < view.version for one in reported.values()):
+                del self._reports[node_id]
+        if isinstance(change, ViewChange) and explained:
+            return replace(change, removed=tuple(explained))
+        return change

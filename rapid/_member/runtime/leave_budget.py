@@ -1,0 +1,51 @@
+"""The time for a member's way out, and its division between the hand-off and the leave."""
+
+from __future__ import annotations
+
+from logging import WARNING
+from math import inf
+from typing import NamedTuple
+
+from rapid._base.log import log
+from rapid.settings import Settings, is_given
+
+NOT_LEFT = "the others count it as failed, and lose their quorum if half of the voters have failed"
+
+
+class Budget(NamedTuple):
+    """Seconds from now. The default limits nothing, so each step has only its own timeout."""
+
+    timeout: float = inf
+    """When the member gives up."""
+    limit: float = inf
+    """When it gives up even if the others need its vote, or its lease has delayed the request."""
+    reserve: float = inf
+    """The time for the leave that the hand-off cannot use up."""
+    handoff: float = inf
+    """When work that has not been handed off is cancelled."""
+
+    @classmethod
+    def for_exit(cls, settings: Settings, longest_leave: float, lease: float = 0.0) -> Budget:
+        """Return the budget of an urgent exit, which also waits for a ``lease`` to expire."""
+        timeout = settings.exit_timeout + lease
+        reserve = shortest_leave(settings)
+        if not is_given(settings, "exit_timeout"):
+            return cls(timeout, max(timeout + reserve, longest_leave), reserve, handoff=timeout)
+        # the application has chosen this time for its drains, so the leave takes only a few round trips of it
+        reserve = min(settings.exit_timeout / 8, settings.probe_timeout / 2)
+        return cls(timeout, timeout, reserve, handoff=timeout - reserve)
+
+    def spend(self, seconds: float) -> Budget:
+        """Return the rest of the budget after a hand-off of this duration."""
+        timeout, limit = (max(self.reserve, total - seconds) for total in (self.timeout, self.limit))
+        return self._replace(timeout=timeout, limit=limit)
+
+
+def shortest_leave(settings: Settings) -> float:
+    """Return the seconds that a leave gets after a late hand-off, or after a repeated cancellation."""
+    return min(settings.exit_timeout / 2, settings.lease + settings.probe_interval)
+
+
+def report_failed_leave(reason: str) -> None:
+    """Warn of a member that has ended without the others' agreement."""
+    log.report(WARNING, "the departure was not agreed on in time", reason=reason, consequence=NOT_LEFT)

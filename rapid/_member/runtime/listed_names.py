@@ -1,0 +1,91 @@
+"""Turns the entries of a witness into the addresses of replicas."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Iterable
+from functools import partial
+
+from rapid._member.parsing import normalize_address
+from rapid._member.runtime.seeds import resolve
+from rapid._member.transport.resolver import LookUp, explain_delay, explained, is_address
+from rapid.overlay.member import Endpoint
+
+_DENIALS = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
+
+
+class ListedNames:
+    """Resolves the names in each answer anew, because an old address is no evidence.
+
+    A name that does not exist lists nobody. A name whose look-up fails stays in the list as it is written, so
+    a census waits for the replicas behind it. ``errors`` has the reasons for both.
+    """
+
+    def __init__(self, timeout: float, look_up: LookUp | None = None) -> None:
+        self.errors: dict[Endpoint, str] = {}
+        self._timeout, self._getaddrinfo = timeout, look_up
+        self._running: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
+        self._failing: set[Endpoint] = set()
+
+    async def expand(self, entries: Iterable[Endpoint], me: Endpoint) -> list[Endpoint]:
+        """Return the listed addresses in an order that all replicas share, or none if the look-up has failed.
+
+        ``me`` replaces each spelling of this member's address.
+        """
+        own, listed = normalize_address(me), sorted(set(map(normalize_address, entries)))
+        names = [one for one in dict.fromkeys((*listed, own)) if not is_address(one.host)]
+        resolved = await self._resolve(names)
+        mine = {own, *resolved.get(own, ())}
+        # members that go by their names are dialled by them, as their certificates require
+        keeps_names = own in names and own in listed
+        found: list[Endpoint] = []
+        for entry in listed:
+            addresses = resolved.get(entry, []) if entry in names else [entry]
+            found += [entry] if keeps_names and addresses else sorted(addresses)
+        found = list(dict.fromkeys(me if one in mine else one for one in found))
+        failed = [name for name in names if name not in resolved]
+        # /etc/hosts knows a member's own name even while its host is cut off
+        knows_only_itself = len(resolved) == 1 and not mine.isdisjoint(*resolved.values())
+        if failed and (me not in found or knows_only_itself):
+            return []
+        return found + failed
+
+    def close(self) -> None:
+        """Cancel all look-ups. A thread that resolves a name ends by itself."""
+        for task in self._running.values():
+            task.cancel()
+
+    async def _resolve(self, names: list[Endpoint]) -> dict[Endpoint, list[Endpoint]]:
+        """Return the addresses of the names that get an answer to a look-up begun now."""
+        self.errors = {name: why for name, why in self.errors.items() if name in names}
+        self._failing.intersection_update(names)
+        # a thread that hangs cannot be ended: one for each name is enough
+        tasks = {
+            name: asyncio.create_task(self._look_up(name)) for name in names if name not in self._running
+        }
+        for name, task in tasks.items():
+            self._running[name] = task
+            task.add_done_callback(partial(self._running.pop, name))
+        # waiting for a failing name each time would make this member's own listing lapse
+        awaited = [task for name, task in tasks.items() if name not in self._failing] or tasks.values()
+        if awaited:
+            await asyncio.wait(awaited, timeout=self._timeout)
+        for name, task in tasks.items():
+            if not task.done() and name not in self._failing:
+                self._failing.add(name)
+                self.errors[name] = explain_delay(self._timeout)
+        return {name: task.result() for name, task in tasks.items() if name not in self._failing}
+
+    async def _look_up(self, name: Endpoint) -> list[Endpoint]:
+        addresses: list[Endpoint] = []
+        try:
+            addresses = await resolve(name, self._getaddrinfo)
+            self.errors.pop(name, None)
+        except (OSError, UnicodeError) as error:  # the latter for a label that is empty or too long
+            self.errors[name] = explained(error)
+            if isinstance(error, OSError) and error.errno not in _DENIALS:
+                self._failing.add(name)
+                return []
+        self._failing.discard(name)
+        return addresses

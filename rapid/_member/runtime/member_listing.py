@@ -1,0 +1,45 @@
+"""Lists the members of one view with their metadata, for ``rapid members``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from rapid._member.runtime.member_report import encode_report
+from rapid._member.transport.status_service import Listing
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.watchdog import Watchdog
+    from rapid.views.view import View
+
+PAGE = 128 * 1024
+"""The bytes after which a page ends. With the member that exceeds them, it still fits into a frame."""
+
+
+def list_members(check: Watchdog) -> Listing:
+    """Return the report, and the pages of the view that it describes. Later views do not change them."""
+    view = check.feed.view
+    endpoints = (check.driver.transport.me, *(view.endpoints if view else ()))
+    hosts = {endpoint.host for endpoint in endpoints if endpoint is not None}
+    return Listing(encode_report(check, False), iter(()) if view is None else encode_pages(view), hosts)
+
+
+def encode_pages(view: View) -> Iterator[bytes]:
+    """Yield JSON objects with the ``leader`` and the next ``members``."""
+    import json  # every member loads this module, and few are asked
+
+    leader = view.leader()
+    start = json.dumps(leader and str(leader.endpoint))
+    rows, size = [], 0
+    for number, member in enumerate(view.members, 1):
+        row = {
+            "endpoint": str(member.endpoint),
+            "node_id": str(member.node_id),
+            "votes": member.votes,
+            "metadata": dict(member.metadata),
+            **({"sick": member.sick} if member.sick else {}),
+        }
+        rows.append(text := json.dumps(row))
+        if (size := size + len(text)) >= PAGE or number == view.size:
+            yield f'{{"leader": {start}, "members": [{",".join(rows)}]}}'.encode()
+            rows, size = [], 0

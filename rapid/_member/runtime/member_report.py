@@ -1,0 +1,217 @@
+"""Describes a member for ``rapid status``. docs/operations/status.md lists the keys, and releases only add
+some.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import asdict
+from heapq import nlargest
+from typing import TYPE_CHECKING, Any
+
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.survey import find_grantor, lock_blocks
+from rapid._member.transport.status_service import ANSWER_LIMIT
+from rapid.overlay.member import Endpoint, Member, is_durable
+from rapid.views.status import MemberState
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.watchdog import Watchdog
+    from rapid.views.removals import Removed
+    from rapid.views.view import View
+
+ROWS = 50
+"""The most entries in each list of a report, except for the members."""
+TEXT = 600
+"""The most characters of each text."""
+OBSERVERS = 10
+"""The most observers that are named for one failure."""
+RECENT = 600.0
+"""Seconds for which removals, evictions and other clusters are reported."""
+
+Row = dict[str, Any]
+
+
+def encode_report(check: Watchdog, with_members: bool) -> bytes:
+    """Return the report as JSON of at most ``ANSWER_LIMIT`` bytes. ``omitted`` names the shortened lists."""
+    import json  # every member loads this module, and few are asked
+
+    check.check_peers()
+    lists = _list_details(check)
+    omitted = [name for name, rows in lists.items() if len(rows) > ROWS]
+    report = _clip({**_describe_state(check), **{name: rows[:ROWS] for name, rows in lists.items()}})
+    if with_members and (view := check.feed.view) is not None:
+        report["members"] = [str(endpoint) for endpoint in view.endpoints]
+    while len(answer := json.dumps({**report, "omitted": omitted}).encode()) > ANSWER_LIMIT:
+        longest = max((*lists, "members"), key=lambda name: len(json.dumps(report.get(name, []))))
+        report[longest] = report[longest][: len(report[longest]) // 2]
+        omitted = sorted({*omitted, longest})
+    return answer
+
+
+def _describe_state(check: Watchdog) -> Row:
+    status, node, now = check.feed.status, check.node, clock()
+    view, reason, credentials = status.view, status.reason, check.driver.transport.credentials
+    if status.state is MemberState.JOINING:
+        reason = check.join_problem() or "it listens, and has not begun to join"
+    elif status.state is MemberState.EVICTED:
+        reason = check.join_problem() or reason
+    return {
+        "endpoint": str(check.driver.transport.me),
+        "node_id": str((check.driver.restored or node).member.node_id),
+        "release": check.options.release,
+        "uptime": round(now - check.started_at, 1),
+        "cluster_name": check.options.cluster_name,
+        "cluster_id": view and view.cluster_id,
+        "version": view and view.version,
+        "digest": view and view.digest,
+        "size": view and view.size,
+        "voters": view and len(view.voters) + len(status.seats),
+        "view_age": view and round(now - check.installed_at, 1),
+        "votes": node.member.votes,
+        "state": status.state.value,
+        "ready": status.is_ready,
+        "reason": reason,
+        "founding_problem": check.feed.conditions.founding_problem,
+        "loopback_problem": check.feed.conditions.problems.get("loopback"),
+        "hung": status.hung,
+        "work_blocked": status.work_blocked,
+        "network_degraded": status.network_degraded,
+        "outranked_by": status.outranked_by,
+        "missing_voters": _as_texts(status.missing_voters),
+        "seats": _as_texts(status.seats),
+        "sick": status.sick,
+        "health_check_differs": _as_texts(status.health_check_differs),
+        "warming_up": check.lease.is_warming_up,
+        "durable": check.options.state is not None,
+        "witness": check.options.witness_wait is not None,
+        "secret_warnings": credentials.doubts if credentials else (),
+        "certificates_rejected": credentials and credentials.rejection,
+        "admin": check.feed.conditions.admin_url,
+        "settings": {name: str(value) for name, value in asdict(check.options.settings).items()},
+        "counters": dict(check.driver.counts()),
+    }
+
+
+def _list_details(check: Watchdog) -> dict[str, list[Any]]:
+    feed, transport, now = check.feed, check.driver.transport, clock()
+    # the transport has the event loop's clock, which stands still while the machine sleeps
+    loop_now, view = transport.loop.time(), feed.view
+    callers = {stream.sender for stream in transport.inbound if loop_now - stream.last_received < 10}
+    others = (
+        []
+        if check.other_cluster is None or now - check.other_cluster[0] > RECENT
+        else [check.other_cluster[1]]
+    )
+    return {
+        "seeds": _as_texts(check.driver.seeds),
+        "other_clusters": _as_texts(
+            filter(None, [feed.conditions.outranked.contact, *(it.endpoint for it in others)])
+        ),
+        "unreachable": [
+            {
+                "endpoint": str(peer),
+                "seconds": round(loop_now - outage.first, 1),
+                "reason": outage.reason,
+                "calls_in": peer in callers,
+            }
+            for peer, outage in check.unreachable.items()
+        ],
+        "tls_mismatches": [{"endpoint": str(peer), "reason": why} for peer, why in check.mismatches.items()],
+        "departures": [
+            {"endpoint": str(one.removal.endpoint), "age": round(now - one.at, 1)}
+            for one in reversed(feed.journal.removals)
+            if now - one.at < RECENT and (one.removal.left or one.removal.node_id in check.planned_stops)
+        ],
+        "refused_joiners": [
+            {
+                "endpoint": str(joiner),
+                "age": round(loop_now - refusal.at, 1),
+                "seconds": round(refusal.at - refusal.first, 1),
+                "times": refusal.times,
+                "reason": refusal.reason,
+                "observer": refusal.observer and str(refusal.observer),
+                "source": refusal.source,
+            }
+            for joiner, refusal in reversed(transport.refusals.recent().items())
+        ],
+        "failures": [
+            {
+                "endpoint": str(one.removal.endpoint),
+                "age": round(now - one.at, 1),
+                "version": one.version,
+                "reason": one.removal.reason,
+                "observers": sorted({str(heard.alert.observer) for heard in one.reports})[:OBSERVERS],
+                "planned": _was_planned(check, one),
+            }
+            for one in reversed(feed.journal.removals)
+            if now - one.at < RECENT and one.skipped is None and not one.removal.left
+        ],
+        "evictions": [
+            {"age": round(now - at, 1), "reason": cause}
+            for at, cause in reversed(feed.journal.evictions)
+            if now - at < RECENT
+        ],
+        "stalls": [
+            {"age": round(age, 1), "gil": is_gil, "reason": reason}
+            for age, is_gil, reason in check.driver.stalls.list_notable(RECENT)
+        ],
+        "slow_writes": [
+            {"age": round(now - one.ended_at, 1), "file": one.file, "seconds": round(one.longest, 2)}
+            for one in filter(None, [check.driver.stalls.disk.find_slowest(RECENT)])
+        ],
+        "busy_peers": [
+            {"endpoint": str(peer), "seconds": round(seconds, 1), "durable": _is_durable(view, peer)}
+            for peer, seconds in transport.busy_peers.current().items()
+        ],
+        "work": [
+            {**asdict(status), "sample": status.sample[:5]}
+            for status in (block.status() for block in check.lease.work[: ROWS + 1])
+        ],
+        **_list_locks(check, view),
+    }
+
+
+def _is_durable(view: View | None, peer: Endpoint) -> bool:
+    member = None if view is None else view.member(peer)
+    return member is not None and is_durable(member)
+
+
+def _was_planned(check: Watchdog, removed: Removed) -> bool | None:
+    """Return whether a removed member was stopped in good order; None if this one would not have heard."""
+    removal, me = removed.removal, check.driver.transport.me
+    if removal.node_id in check.planned_stops:
+        return True
+    has_observed = any(heard.alert.observer == me for heard in removed.reports)
+    return None if is_durable(Member(removal.endpoint, removal.node_id)) and not has_observed else False
+
+
+def _list_locks(check: Watchdog, view: View | None) -> dict[str, list[Row]]:
+    """Return the oldest grants and the oldest requests, among which a stuck lock is."""
+    held: list[Row] = []
+    awaited: list[Row] = []
+    for block in lock_blocks(check.lease.work):
+        uptime = clock() - check.started_at
+        grantor, locks = view and find_grantor(view, block.name), block.list_locks()
+        for rows, is_held in ((held, True), (awaited, False)):
+            chosen = (lock for lock in locks if (lock.token is not None) is is_held)
+            for lock in nlargest(ROWS + 1, chosen, key=lambda lock: lock.seconds):
+                row = {"seconds": round(lock.seconds, 1), "grantor": grantor and str(grantor)}
+                rows.append(asdict(lock) | row | {"since": round(uptime - lock.seconds, 1)})
+    return {
+        name: sorted(rows, key=lambda row: -row["seconds"])
+        for name, rows in (("locks_held", held), ("locks_awaited", awaited))
+    }
+
+
+def _as_texts(endpoints: Iterable[object]) -> list[str]:
+    return [str(endpoint) for endpoint in endpoints]
+
+
+def _clip(value: Any) -> Any:
+    """Shorten all texts: applications choose the names, and peers some of the reasons."""
+    if isinstance(value, dict):
+        return {key: _clip(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [_clip(each) for each in value]
+    return f"{value[: TEXT - 3]}..." if isinstance(value, str) and len(value) > TEXT else value

@@ -1,0 +1,505 @@
+"""Runs a node for a member: its events complete futures and are published as changes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING
+
+from rapid._base.concurrency.futures import fail, resolve, uncancellable_future
+from rapid._base.concurrency.originals import Lock
+from rapid._member.runtime import process_exit, sickness
+from rapid._member.runtime.causes import explain_join
+from rapid._member.runtime.contained import contained
+from rapid._member.runtime.driver import Driver
+from rapid._member.runtime.event_log import Lifecycle
+from rapid._member.runtime.farewells import Farewells
+from rapid._member.runtime.feed import Feed
+from rapid._member.runtime.leave_budget import Budget, report_failed_leave
+from rapid._member.runtime.member_listing import list_members
+from rapid._member.runtime.member_report import encode_report
+from rapid._member.runtime.options import Options
+from rapid._member.runtime.services.clock import wall_clock_origin
+from rapid._member.runtime.services.lease_client import LeaseClient
+from rapid._member.runtime.services.survey import has_locks
+from rapid._member.runtime.watchdog import Watchdog
+from rapid.detection.failure_detector import WindowedDetector
+from rapid.errors import JoinError, MetadataError, QuorumError, StateError, StateFileError
+from rapid.overlay.member import (
+    LEVEL_KEY,
+    PROTOCOL_LEVEL,
+    Endpoint,
+    Member,
+    NodeId,
+    checked_metadata,
+    state_level,
+)
+from rapid.protocol.events import NetworkQuality, VotersMissing
+from rapid.protocol.join.join_timer import is_bootstrapped
+from rapid.protocol.lease.offers import IDLE
+from rapid.protocol.leave_procedure import longest_leave
+from rapid.protocol.node import Node
+from rapid.protocol.outputs import (
+    Event,
+    Evicted,
+    ForceNewClusterRejected,
+    Installed,
+    JoinFailed,
+    LeaseRenewed,
+    Left,
+    Seated,
+)
+from rapid.views.translator import ChangeTranslator
+from rapid.views.view import View, ViewChange, ViewGap
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+    from rapid._member.runtime.self_checker import SelfChecker
+    from rapid._member.runtime.services import Services
+    from rapid._member.transport.calls import Calls
+    from rapid._member.transport.transport import Transport
+    from rapid.overlay.configuration import Configuration
+
+
+@dataclass(eq=False)
+class Update:
+    """An update of the member that a caller waits for."""
+
+    done: Future[View] = field(default_factory=uncancellable_future)
+    announces: bool = False
+    """Whether the update only brings the library's marks up to date."""
+    wanted: Member | None = None
+    """The member with this update and all earlier ones; None until the node knows of it."""
+
+    def is_in(self, member: Member | None) -> bool:
+        """Whether the member has what was asked for, whatever its node id is now."""
+        wanted = self.wanted
+        if wanted is None or member is None:
+            return False
+        return (member.metadata, member.votes) == (wanted.metadata, wanted.votes)
+
+
+class MemberRun:
+    """Runs a node once. Callers get futures, and the feed gets the changes."""
+
+    def __init__(self, feed: Feed, options: Options, services: Services) -> None:
+        self._feed = feed
+        self._services = services
+        self._settings = options.settings
+        self.longest_leave = longest_leave(options.settings)
+        self.exit_budget = Budget.for_exit(options.settings, self.longest_leave)
+        self.exit_timeout = self.exit_budget.limit
+        """Seconds that :meth:`retire` may take."""
+        self.leave_problem: str | None = None
+        """What to report if this member ends while it is in the view; None unless it should have left."""
+        self._durable = options.state is not None
+        self._translator = ChangeTranslator()
+        self._lifecycle = Lifecycle(options.witness_wait)
+        self._failed = False
+        """Whether joining has failed. If a cluster accepts the member later, the member leaves it, and the
+        application is not notified."""
+        self._expected = options.bootstrap_expect
+        self._joined: Future[View] = uncancellable_future()
+        self._left: Future[bool] = uncancellable_future()
+        self._forced: Future[View] | None = None
+        self._updates: list[Update] = []
+        """The updates that callers wait for, in order."""
+        self._bound: Future[Endpoint] | None = None
+        self._node: Node | None = None
+        self._is_durable = options.durable
+
+        default = WindowedDetector(options.settings.detector_window, options.settings.detector_failures)
+        failure_detector = options.failure_detector and contained(
+            options.failure_detector, default, self._detector_failed
+        )
+
+        def make(me: Endpoint, rng: Random) -> Node:
+            own = replace(options, failure_detector=failure_detector, tick_origin=wall_clock_origin())
+            own = replace(own, alerted=feed.journal.alerted)
+            if options.durable:  # past the validation, which keeps this key from applications
+                object.__setattr__(own, "metadata", state_level(options.metadata))
+            self._node = Node(me, rng, own)
+            self._lifecycle.listening(me, self.node_id)
+            self._watchdog.start(self._node)
+            self.transport.status.describe = partial(encode_report, self._watchdog)
+            self.transport.status.list_members = partial(list_members, self._watchdog)
+            return self._node
+
+        self._driver = Driver(make, options, self._handle_event, self._handle_end)
+        self.environment = self._driver.environment
+        self.call, self.call_later = self._driver.call, self._driver.call_later
+        self.use_lease, self.release = self._driver.use_lease, self._driver.release
+        self.lease = LeaseClient(self, feed, options.settings, idle=options.metadata.items() >= IDLE.items())
+        self.lease.age.is_announced = options.announce_age
+        self.lease.share_deadline = self._driver.share_deadline
+        self.lease.has_stopped_work = self._driver.has_stopped_work
+        self._watchdog = Watchdog(feed, options, self._driver, self.lease, self._lifecycle)
+        self.lease.explain_lapse = self._watchdog.explain_lapse
+        self.lease.guard_renewals = self._driver.stalls.guard_renewals
+        self._calls: Calls | None = None
+        self._calls_lock = Lock()
+        self._relays = False
+        self._checker: SelfChecker | None = None
+        self.farewells = Farewells(self.call)
+
+    def bind(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
+        """Begin to listen. The future fails with :class:`BindError` or :class:`TLSError`."""
+        process_exit.register(self)
+        self._bound = self._driver.start(listen, advertise)
+        return self._bound
+
+    def start_checking(self, check: sickness.SelfCheck, home: AbstractEventLoop | None) -> Future[None]:
+        """Begin the application's self-check. The future is done after the first result."""
+        from rapid._member.runtime.self_checker import SelfChecker  # most members have none
+
+        checker = self._checker = SelfChecker(check, self._driver, home, self._on_judged)
+        self._driver.call(checker.begin)
+        if self._feed.closed:  # the member may have ended before the checker was there
+            resolve(checker.has_judged, None)
+        return checker.has_judged
+
+    def join(self) -> Future[View]:
+        """Join or start a cluster. Gives the first view with all expected members, or :class:`JoinError`."""
+        self._driver.join()
+        self._driver.call(self._watchdog.await_join)
+        return self._joined
+
+    def force_new_cluster(self) -> Future[View]:
+        """Force a new cluster. The future gives its first view, or :class:`QuorumError`."""
+        if self._forced is None or self._forced.done():
+            self._forced = uncancellable_future()
+            self._driver.force_new_cluster()
+            if self._feed.closed:
+                # the member may have ended before the future was there
+                fail(self._forced, StateError("the member was closed"))
+        return self._forced
+
+    def release_seat(self, endpoint: Endpoint) -> Future[None]:
+        """Ask for the release of a seat. The future confirms the request, or has :class:`StateError`."""
+        asked: Future[None] = uncancellable_future()
+
+        def release(node: Node, now: float) -> None:
+            try:
+                node.release_seat(endpoint, now)
+            except StateError as refusal:
+                fail(asked, refusal)
+            else:
+                resolve(asked, None)
+
+        self.call_node(release)
+        self._left.add_done_callback(lambda _: fail(asked, StateError("the member was closed")))
+        return asked
+
+    def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> Future[View]:
+        """Update this member. The future gives the first view that has the update, or :class:`StateError`."""
+        if metadata is not None and self._checker is not None:
+            sickness.require_room(metadata)
+        return self._request(Update(), metadata, votes)
+
+    def _request(
+        self, update: Update, metadata: Mapping[str, str] | None, votes: bool | None
+    ) -> Future[View]:
+        self._updates.append(update)
+        self._driver.call(lambda: self._begin_update(update, metadata, votes))
+        if self._feed.closed:
+            # the member may have ended before the update was added
+            fail(update.done, StateError("the member was closed"))
+        return update.done
+
+    def announce(self) -> Future[View]:
+        """Have the members agree on this member's offers. The future gives the first view with them."""
+        return self._request(Update(announces=True), None, None)
+
+    def call_node(self, action: Callable[[Node, float], None]) -> None:
+        """Run ``action(node, now)`` on the driver's thread. Thread-safe."""
+        node = self._node
+        assert node is not None, "bind() comes first"
+        self._driver.call_node(lambda _, now: action(node, now))
+
+    def leave(self, budget: Budget) -> Future[bool]:
+        """Take the last steps of every way out: send the farewells, outlast the lease, and ask to be removed.
+
+        The future tells whether the other members agreed.
+        """
+        ends_at, self._lifecycle.is_leaving = self.lease.clock() + budget.limit, True
+        self.farewells.send(lambda: self._driver.leave(budget.timeout, ends_at - self.lease.clock()))
+        return self._left
+
+    def explain_failed_leave(self, seconds: float) -> str:
+        """Return why the others have not agreed by now."""
+        if self.lease.is_held:
+            return "exclusive work has not ended in time, so this member could not leave; it is closed"
+        return f"the others did not agree to remove this member within {seconds:.1f} s; it is closed"
+
+    def retire(self, budget: Budget | None = None) -> Future[None]:
+        """End without a hand-off, as the process does. A member with a state file stops at once.
+
+        Any other leaves first. The future is done when the port is free.
+        """
+        budget = budget or self.exit_budget
+        self._driver.call(partial(self._retire, budget))
+        self._left.add_done_callback(lambda _: self._driver.stop())
+        return self._driver.stop(budget.limit if self.is_bound else 0.0)
+
+    @property
+    def departure_timeout(self) -> float:
+        """Seconds that :meth:`depart` may take."""
+        return self._plan_departure().limit
+
+    @property
+    def usual_departure_timeout(self) -> float:
+        """Seconds that :meth:`depart` may take unless the others need this member's vote."""
+        return self._plan_departure().timeout
+
+    def depart(self) -> Future[None]:
+        """As :meth:`retire`, for a program that is halted: the request waits until its lease has ended."""
+        self.lease.runs_out = True
+        return self.retire(self._plan_departure())
+
+    def _plan_departure(self) -> Budget:
+        lease = self.lease.durations.longest if self.lease.is_wanted else 0.0
+        return Budget.for_exit(self._settings, self.longest_leave, lease)
+
+    def stop(self) -> Future[None]:
+        """Stop at once. The future is done when the port is free."""
+        return self._driver.stop()
+
+    def __str__(self) -> str:
+        return f"the member {self.endpoint}" if self.is_bound else "a member that does not listen yet"
+
+    @property
+    def is_bound(self) -> bool:
+        return self._bound is not None and self._bound.done() and self._bound.exception() is None
+
+    @property
+    def resumes(self) -> bool:
+        """Whether the state file names a cluster. Such a process waits for it without a timeout."""
+        source = self._driver.restored or self._node
+        return self._durable and source is not None and source.configuration is not None
+
+    @property
+    def endpoint(self) -> Endpoint:
+        assert self._bound is not None, "bind() comes first"
+        return self._bound.result()
+
+    @property
+    def node_id(self) -> NodeId:
+        assert self._node is not None, "bind() comes first"
+        return (self._driver.restored or self._node).member.node_id
+
+    @property
+    def configuration(self) -> Configuration | None:
+        """The node's newest configuration, which may be ahead of the feed's view."""
+        return None if self._node is None else self._node.configuration
+
+    @property
+    def calls(self) -> Calls:
+        """The calls between this member and others. They are set up at the first use."""
+        if self._calls is None:
+            from rapid._member.transport.calls import Calls
+
+            with self._calls_lock:
+                if self._calls is None:
+                    self._calls = Calls(self._driver.transport, lambda: self._feed.view, lambda: self.node_id)
+        return self._calls
+
+    @property
+    def transport(self) -> Transport:
+        """The transport, once the port is bound. Only for the driver's thread."""
+        return self._driver.transport
+
+    def counts(self) -> Counter[str]:
+        return self._driver.counts()
+
+    def count(self, what: str, times: int = 1) -> None:
+        """Increment a counter. Thread-safe."""
+        self._driver.call(lambda: self._driver.count(what, times))
+
+    # on the driver's thread
+
+    def _retire(self, budget: Budget) -> None:
+        node = self._node
+        if self._durable and not (node is not None and node.is_leaving):
+            self._driver.stop()
+        else:
+            self.leave_problem = "the others had not agreed to remove this member when it had to end"
+            self.leave(budget)
+
+    def _handle_event(self, event: Event) -> None:
+        if self._failed:
+            if isinstance(event, Left):
+                self._end()
+            return
+        cause = self._watchdog.observe(event)
+        if isinstance(event, LeaseRenewed):
+            self.lease.on_renewed(event)
+            return
+        if isinstance(event, Evicted):
+            event = replace(event, reason=self._feed.conditions.delay or "")
+        before = self._translator.view
+        change = self._translator.change(event)
+        if isinstance(change, ViewChange | ViewGap):
+            change = self._feed.journal.record(change, before)
+        if isinstance(event, Installed | Seated):
+            self._feed.conditions.seats = tuple(seat.endpoint for seat in event.configuration.seats)
+            self._lifecycle.seats_changed(event.configuration)
+        if isinstance(event, Installed):
+            self.lease.on_installed(event)
+            if (me := event.configuration.member(self.endpoint)) is not None:
+                # a process that resumes is younger than all members of its stored view
+                self.lease.age.on_view(me, event.configuration.version + (not event.confirmed))
+        if change is not None:
+            # singletons wait for all changes of this input: a lost quorum may follow a view
+            self._feed.pause()
+            self._driver.call(self._feed.resume)
+            self._feed.publish(change, confirmed=not isinstance(event, Installed) or event.confirmed)
+        if isinstance(event, Installed) and isinstance(change, ViewChange | ViewGap):
+            self._lifecycle.view_changed(change)
+            self._on_view(change.view, before)
+            self._settle_updates(change.view, event.configuration.member(self.endpoint))
+            self._driver.call(self._correct_marks)
+        else:
+            self._lifecycle.happened(event, self._driver.seed_errors(), cause)
+            self._on_event(event, was_member=before is not None)
+
+    def _on_view(self, view: View, before: View | None) -> None:
+        if before is None or before.cluster_id != view.cluster_id:
+            resolve(self._forced, view)
+        if is_bootstrapped(view.size, view.version, self._expected):
+            resolve(self._joined, view)
+        if not self._relays and has_locks(view):
+            from rapid._member.runtime.services.relay import serve_relay  # most clusters never need it
+
+            # the two ends of a bad link may be the only members in a block of locks
+            self._relays = True
+            serve_relay(self._services)
+
+    def _begin_update(self, update: Update, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
+        node, view = self._node, self._translator.view
+        assert node is not None, "only a member is updated"
+        assert view is not None, "only a member is updated"
+        refusal = "the member was closed" if self._driver.is_stopping else node.update_refusal(votes)
+        if update.announces and node.is_leaving:
+            refusal = "the member is leaving"
+        if refusal is not None:
+            self._updates.remove(update)
+            fail(update.done, StateError(refusal))
+            return
+        if update.announces:
+            metadata = (node.wanted or node.member).metadata
+        if metadata is not None:
+            try:
+                own = (node.wanted or node.member).metadata
+                marked = self.lease.with_marks(metadata)
+                if node.node_id.level < PROTOCOL_LEVEL and LEVEL_KEY in own:
+                    marked[LEVEL_KEY] = own[LEVEL_KEY]  # the node insists on it
+                metadata = checked_metadata(marked)
+                if self._is_durable:
+                    metadata = state_level(metadata)
+            except MetadataError as error:  # the marks do not fit
+                self._updates.remove(update)
+                fail(update.done, error)
+                return
+        self._driver.update(metadata, votes)
+        update.wanted = node.wanted
+        if node.wanted is None:
+            # there was nothing to change, or nobody else to agree
+            self._updates.remove(update)
+            resolve(update.done, self._translator.view or view)
+
+    def _on_judged(self, reason: str | None) -> None:
+        before, self._feed.conditions.sick = self._feed.conditions.sick, reason
+        if (before is None) is (reason is None):
+            return  # another reason is not worth a view change
+        self.lease.set_sick(reason)
+        if self._translator.view is not None:
+            self._correct_marks()
+        elif (node := self._node) is not None and node.is_new:
+            # it joins with the mark, so that no view sends it requests
+            node.start_with(self.lease.with_marks(node.member.metadata))
+
+    def _correct_marks(self) -> None:
+        """Announce the marks again when the node has others, as after a restart or a refused update."""
+        node = self._node
+        if node is not None and not node.is_leaving and node.update_refusal() is None:
+            metadata = (node.wanted or node.member).metadata
+            with suppress(MetadataError):  # the blocks that do not fit have got this error, and end
+                if metadata != self.lease.with_marks(metadata):
+                    self.announce()
+
+    def _settle_updates(self, view: View, me: Member | None) -> None:
+        """Complete the updates that this view has, and the earlier ones that they replaced."""
+        asked = [update for update in self._updates if update.wanted is not None]
+        if not asked:
+            return
+        node = self._node
+        assert node is not None, "it has asked for the updates"
+        # the cluster may have overruled a vote: then the node has nothing more to ask for
+        newest = node.configuration is not None and str(node.configuration.digest) == view.digest
+        is_settled = newest and node.wanted is None
+        stored = [at for at, update in enumerate(asked) if is_settled or update.is_in(me)]
+        for update in asked[: stored[-1] + 1 if stored else 0]:
+            self._updates.remove(update)
+            resolve(update.done, view)
+
+    def _on_event(self, event: Event, *, was_member: bool) -> None:
+        match event:
+            case JoinFailed(reason, leaving):
+                self._on_join_failed(reason, leaving=leaving, was_member=was_member)
+            case NetworkQuality(degraded):
+                self._feed.conditions.degraded = degraded
+            case VotersMissing():
+                self._feed.conditions.missing = event
+            case Left(agreed):
+                resolve(self._left, agreed)
+            case Evicted(rejoining=False):
+                self._end()
+            case Evicted() if was_member and self.lease.age.is_announced:
+                self.lease.age.on_evicted()
+                self._driver.call(self._correct_marks)
+            case ForceNewClusterRejected(reason):
+                fail(self._forced, QuorumError(reason))
+
+    def _on_join_failed(self, reason: str, *, leaving: bool, was_member: bool) -> None:
+        self._failed = True
+        fail(self._joined, JoinError(explain_join(reason, self._driver.seed_errors())))
+        if leaving:
+            self._driver.stop(self._settings.exit_timeout)
+        elif was_member:
+            self._end()
+        else:
+            # the member is in no cluster that it could leave
+            resolve(self._left, True)
+
+    def _end(self) -> None:
+        """Stop the driver because the node has ended; this also ends the changes."""
+        # a member that was leaving has left
+        resolve(self._left, True)
+        self._driver.stop()
+
+    def _detector_failed(self) -> bool:
+        """Count a replaced failure detector, and return whether it is the first."""
+        return self._driver.count("failure_detectors_replaced") == 1
+
+    def _handle_end(self, error: BaseException | None) -> None:
+        is_in_view = (mine := self.configuration) is not None and self.endpoint in mine and not mine.is_single
+        if self.leave_problem is not None and is_in_view and not (self._left.done() and self._left.result()):
+            report_failed_leave(self.leave_problem)
+        process_exit.unregister(self)
+        self._watchdog.stop()
+        if self._checker is not None:
+            self._checker.stop()
+        self._lifecycle.ended(error)
+        self._feed.close(error)
+        if isinstance(error, StateFileError):
+            fail(self._joined, error)
+        for future in (self._joined, self._left, self._forced, *(update.done for update in self._updates)):
+            ending = StateError("the member was closed" if error is None else f"the member failed: {error!r}")
+            ending.__cause__ = error
+            fail(future, ending)

@@ -1,0 +1,48 @@
+"""Names the holder of a port that is in use, if it is a member of the same program."""
+
+from __future__ import annotations
+
+from ipaddress import ip_address
+from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
+
+from rapid._member.runtime import reloaders
+from rapid._member.transport.free_port import IN_USE
+from rapid.errors import BindError
+
+if TYPE_CHECKING:
+    from rapid._member.transport.transport import Transport
+    from rapid.overlay.member import Endpoint
+
+_bound: WeakKeyDictionary[Transport, Endpoint] = WeakKeyDictionary()
+
+
+async def bind_port(transport: Transport, listen: Endpoint) -> Endpoint:
+    """Bind as :meth:`Transport.bind` does, and add the holder of the port to its error."""
+    try:
+        bound = _bound[transport] = await transport.bind(listen)
+    except BindError as error:
+        if getattr(error.__cause__, "errno", None) in IN_USE and (holder := _describe_holder(listen)):
+            raise BindError(f"{error}; {holder}") from error.__cause__
+        raise
+    return bound
+
+
+def _describe_holder(listen: Endpoint) -> str | None:
+    for transport, at in _bound.copy().items():
+        if not transport.closed and at.port == listen.port and _may_overlap(at.host, listen.host):
+            return (
+                f"another member of this process listens on {at}: call its leave() first, or, if no variable"
+                " refers to it any more, restart the process or the notebook's kernel"
+            )
+    if reloaders.is_supervised():
+        return f"the reloader's own process may hold the port; if so, {reloaders.REMEDY}"
+    return None
+
+
+def _may_overlap(*hosts: str) -> bool:
+    try:
+        first, second = map(ip_address, hosts)
+    except ValueError:  # a name
+        return True
+    return first == second or first.is_unspecified or second.is_unspecified

@@ -1,0 +1,85 @@
+"""Ends members with their process. Those without a state file leave, so that the others need not detect a
+failure."""
+
+from __future__ import annotations
+
+import atexit
+import os
+import sys
+import warnings
+from concurrent.futures import Future
+from typing import Protocol
+
+from rapid._base.concurrency.waiting import wait_for_all
+from rapid._base.log import flush
+from rapid._member.runtime import sigterm
+
+MARGIN = 0.5
+"""Seconds that a member may take to free its port, in addition to its own ``exit_timeout``."""
+
+
+class Retiring(Protocol):
+    """A member that ends with the process."""
+
+    @property
+    def exit_timeout(self) -> float: ...
+    def retire(self) -> Future[None]: ...
+    def stop(self) -> Future[None]: ...
+    def __str__(self) -> str: ...
+
+
+_members: set[Retiring] = set()
+_pid: int | None = None
+
+
+def register(member: Retiring) -> None:
+    """Retire a member when the process ends, unless :func:`unregister` is called first. Thread-safe."""
+    global _pid
+    if _pid != os.getpid():
+        # after a fork, the members of the parent process are not members of this one
+        _members.clear()
+        _pid = os.getpid()
+        atexit.register(retire_all)
+        _register_in_worker()
+    _members.add(member)
+
+
+def unregister(member: Retiring) -> None:
+    """Forget a member that has ended."""
+    _members.discard(member)
+    sigterm.unregister(member)
+
+
+def retire_all() -> None:
+    """Retire all members of this process at the same time, and wait until they have ended or time out."""
+    if _pid != os.getpid():
+        return
+    sigterm.await_end()
+    members = list(_members)
+    _members.clear()
+    try:
+        wait_for_all(
+            [member.retire() for member in members],
+            timeout=max((member.exit_timeout for member in members), default=0.0) + MARGIN,
+        )
+    finally:
+        wait_for_all([member.stop() for member in members], MARGIN)  # after Ctrl-C, they log what it costs
+        flush()
+    for member in members:
+        warnings.warn(
+            f"{member} was not closed before the process ended, so it was closed at exit: use `async with`,"
+            " `with`, or call leave()",
+            ResourceWarning,
+            stacklevel=2,
+        )
+
+
+def _register_in_worker() -> None:
+    """Register :func:`retire_all` in a child of multiprocessing, which does not run atexit's functions."""
+    process = sys.modules.get("multiprocessing.process")
+    if process is not None and process.parent_process() is not None:
+        from multiprocessing.util import Finalize
+
+        # a low priority, so that it runs after the child's own children have ended, which may still use the
+        # member
+        Finalize(None, retire_all, exitpriority=-1)

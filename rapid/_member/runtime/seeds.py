@@ -1,0 +1,318 @@
+"""Looks up the seeds: calls the provider and resolves host names, at every attempt to join."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from ipaddress import ip_address
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
+
+from rapid._base.concurrency.calling import attempt, attempt_apart
+from rapid._base.log import log
+from rapid._member.parsing import normalize_address
+from rapid._member.runtime.own_host import Listener, is_local, is_own_name
+from rapid._member.runtime.own_host import is_wildcard as is_wildcard
+from rapid._member.runtime.services.clock import clock
+from rapid._member.transport import resolver
+from rapid._member.transport.resolver import ABOUT_NAME, LookUp, explain_delay, explained, is_address
+from rapid.errors import EndpointError
+from rapid.overlay.member import Endpoint, as_endpoint
+from rapid.settings import Settings
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from rapid._member.runtime.directory import Registration
+
+SeedProvider = Callable[[], Awaitable[Iterable[str | Endpoint]]]
+"""Returns the current seeds, as ``host:port`` or endpoints. It is called at every attempt to join, and
+periodically afterwards. It runs on the library's event loop and thread: it must not block, and cannot use
+objects of another event loop."""
+
+PROVIDER = "the seed provider"
+FAILED = "seed_lookups_failed"
+LOOPBACK_ONLY = "other hosts cannot reach this member"
+
+
+@dataclass(frozen=True)
+class _StaticProvider:
+    """A fixed list. It runs no code of the application, and so needs no task."""
+
+    seeds: tuple[Endpoint, ...]
+
+    async def __call__(self) -> tuple[Endpoint, ...]:
+        return self.seeds
+
+
+@dataclass(frozen=True)
+class TimedProvider:
+    """A provider that enforces its own timeout, which replaces :func:`lookup_timeout`."""
+
+    provide: SeedProvider
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        return await self.provide()
+
+
+@dataclass(frozen=True)
+class CurrentProvider:
+    """A provider whose answers come from no cache."""
+
+    provide: SeedProvider
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        return await self.provide()
+
+
+@dataclass(frozen=True)
+class ResolvingProvider:
+    """A provider that resolves the names of its seeds itself."""
+
+    provide: SeedProvider
+    look_up: LookUp
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        return await self.provide()
+
+
+class Reuse(NamedTuple):
+    """Allows a name's answer to be used again for some ``seconds``, if it leads only to members."""
+
+    seconds: float
+    is_member: Callable[[Endpoint], bool]
+
+
+@dataclass(frozen=True)
+class Directory:
+    """A provider in which each member registers itself; see :func:`rapid.discovery.directory`."""
+
+    path: Path
+    is_relative: bool = False
+    """Whether the path was given relative to the working directory."""
+    only_sends: bool = False
+    """Whether the member must never be a seed, even if the cluster gives it a vote."""
+
+    def locate(self, cluster_name: str | None) -> Directory:
+        """Return the directory that a member of this cluster takes, where its path has two meanings."""
+        return self
+
+    def open(self, cluster_name: str | None) -> Registration:
+        """Return the provider for one member of this cluster, or with None for a reader of all."""
+        from rapid._member.runtime.directory import Registration
+
+        if self.is_relative and cluster_name is not None:
+            log.warning("the directory depends on the working directory", path=str(self.path))
+        return Registration(self.path, cluster_name, only_sends=self.only_sends)
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        reader = self.open(None)
+        try:
+            return await reader()
+        finally:
+            reader.close()
+
+
+def lookup_timeout(settings: Settings) -> float:
+    """Return the seconds that a provider may take, and the resolution of a name after it."""
+    return 5 * settings.join_attempt_timeout
+
+
+def is_lookup_error(error: str) -> bool:
+    """Return whether an error of a seed is that of the provider or of a name, and not of a connection."""
+    return error.startswith(PROVIDER) or f": {ABOUT_NAME}" in error
+
+
+def as_seeds(values: Iterable[str | Endpoint]) -> tuple[Endpoint, ...]:
+    """Parse seeds. Raises :class:`EndpointError` for an address that cannot be dialled."""
+    if isinstance(values, str | Endpoint):
+        raise EndpointError(
+            f"invalid seeds {str(values)!r}: expected a list of addresses, even for a single seed"
+        )
+    if not isinstance(values, Iterable):
+        raise EndpointError(
+            f"invalid seeds {values!r}: expected a list of HOST:PORT, or an async function that returns one"
+        )
+    return tuple(map(_parse_seed, values))
+
+
+def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
+    """Provide a fixed list of seeds. Passing the list as ``seeds=`` is equivalent.
+
+    Args:
+        seeds: The addresses, as ``host:port`` or endpoints.
+
+    Raises:
+        EndpointError: A seed is not a valid address, has port 0, or stands for all addresses of a machine.
+    """
+    return _StaticProvider(as_seeds(seeds))
+
+
+class Discovery:
+    """Asks a provider for the seeds and resolves their names: every address is a seed.
+
+    A provider that raises, returns something else or takes longer than ``timeout`` seconds is counted in
+    ``stats`` and logged once; the last good answer stays in use. ``as_written``: names are not resolved but
+    left to the transport. Set ``listener`` once the member's port is bound.
+    """
+
+    def __init__(
+        self, provider: SeedProvider, timeout: float, stats: Counter[str], *, as_written: bool = False
+    ) -> None:
+        self.listener: Listener | None = None
+        self.loopback_problem: str | None = None
+        """Why the seeds on other hosts cannot reach this member, if it listens only on loopback."""
+        self.look_up = provider.look_up if isinstance(provider, ResolvingProvider) else None
+        """The replacement for the system's resolver, if the provider has one."""
+        self._provider = provider
+        self._timeout = timeout
+        self._stats = stats
+        self._as_written = as_written
+        self._seeds: Sequence[Endpoint] = ()
+        self._addresses: dict[Endpoint, list[Endpoint]] = {}
+        self._resolving: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
+        self._resolved_at: dict[Endpoint, float] = {}
+        self._late: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
+        """The look-ups that have outlasted their timeout, until their result is used."""
+        self._errors: dict[str, str] = {}
+
+    async def addresses(self, me: Endpoint, reuse: Reuse | None = None) -> list[Endpoint]:
+        """Return the addresses of the seeds, in an order that is the same on all members.
+
+        This member's own endpoint is not resolved. When all addresses of a name are local, it comes first.
+        """
+        # two spellings of an address are one seed, and this member recognises its own in any of them
+        spellings = {normalize_address(me): me}
+        self._seeds = [spellings.setdefault(normalize_address(seed), seed) for seed in await self._ask()]
+        found = await asyncio.gather(*(self._resolve(seed, me, reuse) for seed in self._seeds))
+        self._addresses = {seed: held for seed, held in self._addresses.items() if seed in self._seeds}
+        self._resolved_at = {seed: at for seed, at in self._resolved_at.items() if seed in self._addresses}
+        self._late = {seed: late for seed, late in self._late.items() if seed in self._seeds}
+        current = {PROVIDER, *map(str, self._seeds)}
+        self._errors = {what: why for what, why in self._errors.items() if what in current}
+        addresses = list(dict.fromkeys(address for group in found for address in group))
+        if self.listener is not None and self.listener.is_loopback and self.loopback_problem is None:
+            self._check_loopback(self.listener, me)
+        return addresses
+
+    def seed_errors(self) -> dict[str, str]:
+        """Return the reason for each look-up that currently fails, and why no seed reaches this member."""
+        return self._errors | ({"this member": self.loopback_problem} if self.loopback_problem else {})
+
+    def close(self) -> None:
+        """Cancel all look-ups. A thread that resolves a name ends by itself."""
+        for resolving in self._resolving.values():
+            resolving.cancel()
+
+    async def _ask(self) -> Sequence[Endpoint]:
+        timeout = None if isinstance(self._provider, TimedProvider) else self._timeout
+        limit = asyncio.timeout(timeout)
+
+        async def ask() -> Sequence[Endpoint]:
+            async with limit:
+                return as_seeds(await self._provider())
+
+        seeds, error = await (attempt if isinstance(self._provider, _StaticProvider) else attempt_apart)(ask)
+        if error is not None:
+            late = f"no answer within {self._timeout:g} s" if limit.expired() else None
+            self._report(PROVIDER, late or f"{type(error).__name__}: {error}")
+            return self._seeds
+        if seeds:
+            self._errors.pop(PROVIDER, None)
+        else:
+            self._report(PROVIDER, "it returned no seeds")
+        return tuple(seeds)
+
+    async def _resolve(self, seed: Endpoint, me: Endpoint, reuse: Reuse | None) -> list[Endpoint]:
+        listener = self.listener
+        if seed == me or is_address(seed.host):
+            return [seed]
+        if self._as_written and not (listener and (listener.is_loopback or is_own_name(seed.host))):
+            return [seed]
+        is_recent = (
+            reuse and seed not in self._late and clock() < self._resolved_at.get(seed, -inf) + reuse.seconds
+        )
+        if not (reuse and is_recent and all(map(reuse.is_member, self._recall(seed, me)))):
+            await self._look_up_name(seed, me)
+        return self._recall(seed, me)
+
+    def _recall(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
+        """Return the seeds behind a name, by its last good answer."""
+        # an unresolved seed is kept, because the bootstrap election counts all seeds
+        addresses = self._addresses.get(seed) or [seed]
+        if self.listener is not None:
+            addresses = self.listener.recognise(seed, addresses, me)
+        return [seed] if self._as_written and addresses != [me] else addresses
+
+    async def _look_up_name(self, seed: Endpoint, me: Endpoint) -> None:
+        late = self._late.pop(seed, None)
+        if late is not None and late.done() and late.exception() is not None:
+            late = None
+        resolving = late or self._resolving.get(seed)
+        if resolving is None:
+            # a thread that hangs cannot be ended: one for each name is enough
+            resolving = asyncio.get_running_loop().create_task(resolve(seed, self.look_up))
+            resolving.add_done_callback(lambda done: self._finish_lookup(seed, done))
+            self._resolving[seed] = resolving
+        try:
+            async with asyncio.timeout(self._timeout):
+                await asyncio.wait([resolving])  # a timeout does not cancel the task
+                addresses = resolving.result()
+        except TimeoutError:
+            self._late[seed] = resolving
+            self._report(str(seed), explain_delay(self._timeout))
+        except (OSError, UnicodeError) as error:  # the latter for a label that is empty or too long
+            self._report(str(seed), explained(error))
+        else:
+            if late is None:  # otherwise each slow look-up would be logged anew
+                self._errors.pop(str(seed), None)
+            if me in addresses and all(is_local(address.host) for address in addresses):
+                addresses.remove(me)
+                addresses.insert(0, me)
+            self._addresses[seed], self._resolved_at[seed] = addresses, clock()
+
+    def _check_loopback(self, listener: Listener, me: Endpoint) -> None:
+        seeds = (address for seed in self._seeds for address in self._addresses.get(seed, [seed]))
+        self.loopback_problem = listener.explain_loopback(seed for seed in seeds if seed != me)
+        if self.loopback_problem is None:
+            return
+        if me.host == listener.bound.host:
+            log.report(logging.WARNING, LOOPBACK_ONLY, local=str(me), reason=self.loopback_problem)
+        else:  # a proxy at the advertised address may forward to it
+            log.warning(LOOPBACK_ONLY, local=str(me), reason=self.loopback_problem)
+
+    def _finish_lookup(self, seed: Endpoint, done: asyncio.Task[list[Endpoint]]) -> None:
+        del self._resolving[seed]
+        if not done.cancelled():
+            done.exception()  # retrieved, because nobody may be waiting for it
+
+    def _report(self, what: str, why: str) -> None:
+        self._stats[FAILED] += 1
+        before, self._errors[what] = self._errors.get(what), why
+        # only the kind of error is compared: its details, such as a duration, may vary
+        if before is None or before.partition(":")[0] != why.partition(":")[0]:
+            log.warning("seeds cannot be looked up", seed=what, reason=why)
+
+
+async def resolve(seed: Endpoint, look_up: LookUp | None = None) -> list[Endpoint]:
+    """Return the addresses of a name. Raises OSError, or UnicodeError when the name is not valid."""
+    answers = await (look_up or resolver.getaddrinfo)(seed.host, seed.port)
+    hosts = {str(address[0]) for *_, address in answers}
+    return [Endpoint(host, seed.port) for host in sorted(hosts, key=_by_address)]
+
+
+def _parse_seed(value: str | Endpoint) -> Endpoint:
+    endpoint = as_endpoint(value)
+    if not endpoint.port or is_wildcard(endpoint.host):
+        raise EndpointError(
+            f"invalid seed {endpoint}: no process can be reached there; give a host and a port"
+        )
+    return endpoint
+
+
+def _by_address(host: str) -> tuple[int, int]:
+    address = ip_address(host)
+    return address.version, int(address)

@@ -1,0 +1,67 @@
+"""Writes the values that the members agree on. Features read them from ``view.agreed_values``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rapid._member.runtime.services.environment import environment
+from rapid._member.runtime.view_waits import ViewWaits
+from rapid.errors import StateError
+from rapid.overlay.agreed_values import DELETION, Value
+from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, level_of
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.feed import Feed
+    from rapid._member.runtime.running import RunningMember
+    from rapid.views.view import View
+
+__all__ = ["values_refusal"]
+
+
+def values_refusal(view: View) -> str | None:
+    """Return why no value can be written in this view, or None when one can."""
+    older = [member.endpoint for member in view.members if member.node_id.level < LEVEL_0_2]
+    if view.follows_offers or not older:  # members that were upgraded in place keep their node ids
+        return None
+    others = f" and {len(older) - 1} more" if len(older) > 1 else ""
+    return f"all members must speak protocol level {LEVEL_0_2}: upgrade {older[0]}{others}"
+
+
+class ValueWriter:
+    """The writes of one member, from any event loop."""
+
+    def __init__(self, member: RunningMember, feed: Feed) -> None:
+        self._member = member
+        self._waits = ViewWaits(feed)
+
+    async def compare_and_set(
+        self, view: View, name: str, expected: Value | None, data: bytes | None
+    ) -> Value | None:
+        """As ``Services.compare_and_set``, where ``view`` is the newest one."""
+        nonce = DELETION if data is None else environment().random.randrange(DELETION)
+        write = Value(name, 1 if expected is None else expected.revision + 1, data or b"", nonce)
+
+        def is_decided(view: View) -> bool:
+            if view.agreed_values.get(name) != expected:
+                return True
+            if write.deletes and (older := self._find_older()) is not None:
+                raise StateError(
+                    f"cannot delete {name[:80]!r}: all members must run 0.3.0 or later; upgrade {older}"
+                )
+            if (problem := values_refusal(view) or view.agreed_values.problem(write)) is not None:
+                raise StateError(f"cannot store {name[:80]!r} in the cluster: {problem}")
+            return False
+
+        if not is_decided(view):
+            self._member.call_node(lambda node, now: node.write(write, expected, now))
+            try:
+                view = await self._waits.wait_for_later_view(view, is_decided)
+            finally:
+                self._member.call_node(lambda node, now: node.withdraw_write(write))
+        return write if view.agreed_values.get(name) == (None if write.deletes else write) else None
+
+    def _find_older(self) -> Endpoint | None:
+        """Return a member or a seat that cannot delete values. Views do not show the levels."""
+        mine = self._member.configuration
+        everyone = () if mine is None else (*mine.members, *mine.seats)
+        return next((member.endpoint for member in everyone if level_of(member) < LEVEL_0_3), None)

@@ -1,0 +1,59 @@
+"""Requests between members, as features see them. :mod:`rapid._member.transport.calls` states the full
+contracts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol
+
+from rapid.overlay.member import Endpoint
+
+__all__ = ["Calls", "Payload"]
+
+Payload = bytes | memoryview
+
+
+class Calls(Protocol):
+    """Serves and sends one member's requests. Each is executed at most once. Thread-safe."""
+
+    def serve(
+        self, service: str, handler: Callable[[Endpoint, bytes], Coroutine[Any, Any, bytes]]
+    ) -> Callable[[], None]:
+        """Answer requests with ``handler(sender, payload)``, on the running loop, until the result is called.
+
+        Raises :class:`StateError` when the member already serves this name.
+        """
+
+    def serve_uncopied(
+        self, service: str, handler: Callable[[Endpoint, Payload], Coroutine[Any, Any, bytes]]
+    ) -> Callable[[], None]:
+        """As :meth:`serve`, for a handler that copies a part of a large payload itself."""
+
+    async def request(
+        self,
+        to: Endpoint,
+        service: str,
+        payload: bytes,
+        timeout: float | None = None,  # noqa: ASYNC109 - the error says whether the request was sent
+        head: bytes = b"",
+    ) -> bytes:
+        """Send ``head + payload`` to a member, which may be this one, and return the response.
+
+        Raises:
+            NotExecuted: The handler did not run; :class:`ServiceAbsent` if the member has none for it.
+            OutcomeUnknown: The handler may have run. That includes a handler that has raised.
+        """
+
+    async def request_uncopied(
+        self,
+        to: Endpoint,
+        service: str,
+        payload: bytes,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        head: bytes = b"",
+    ) -> Payload:
+        """As :meth:`request`, for a caller that copies a part of a large response itself."""
+
+    def notify(self, to: Endpoint, service: str, payload: bytes) -> None:
+        """Send a request to another member, and learn nothing of its fate."""

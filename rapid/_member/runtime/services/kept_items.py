@@ -1,0 +1,54 @@
+"""Asks a member which lost items of a block it still keeps for a hand-off (docs/internals/ownership.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from rapid.errors import CallError
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.services.calls import Calls
+    from rapid.overlay.member import Endpoint, Member, NodeId
+
+__all__ = ["Kept", "ask_kept_items"]
+
+SERVICE = "kept"
+
+
+class Kept(NamedTuple):
+    """The lost items that a block has not released, and the newest view that it has followed."""
+
+    cluster_id: str
+    version: int
+    items: Sequence[bytes]
+    """The items, by their names on the wire."""
+
+
+def serve_kept_items(
+    calls: Calls, node_id: Callable[[], NodeId], find: Callable[[str, str], list[Kept]]
+) -> None:
+    """Answer on the running loop, with ``find(kind, name)``: one entry for each block of that name."""
+    import json  # every member loads this module, and few have blocks
+
+    async def answer(sender: Endpoint, payload: bytes) -> bytes:
+        first, *twins = find(*json.loads(payload))
+        if any(twin[:2] != first[:2] for twin in twins):
+            return b"null"  # one of them is about to follow
+        items = [item.hex() for kept in (first, *twins) for item in kept.items]
+        return json.dumps([str(node_id()), first.cluster_id, first.version, items]).encode()
+
+    calls.serve(SERVICE, answer)
+
+
+async def ask_kept_items(calls: Calls, member: Member, kind: str, name: str, seconds: float) -> Kept | None:
+    """Return the items that a member still holds; None if that process gives no valid answer in time."""
+    import json
+
+    try:
+        answer = await calls.request(member.endpoint, SERVICE, json.dumps([kind, name]).encode(), seconds)
+        node_id, cluster_id, version, items, *_ = json.loads(answer)
+        kept = Kept(str(cluster_id), int(version), list(map(bytes.fromhex, items)))
+    except (CallError, ValueError, TypeError):
+        return None
+    return kept if node_id == str(member.node_id) else None

@@ -1,0 +1,116 @@
+"""A member's lease, which tells its exclusive work whether it may continue."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextvars import ContextVar
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
+from rapid._member.runtime.services.clock import clock
+from rapid.errors import LeaseLost
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.services.lease_client import LeaseClient
+    from rapid.views.token import FencingToken
+
+__all__ = ["Lease", "current"]
+
+POLL = 0.02
+"""Seconds between two looks at a member's own lease, for :meth:`Lease.renewed`."""
+
+
+class Lease:
+    """The permission to continue exclusive work. It never blocks, and can be used on any thread.
+
+    Each shard and exclusive singleton has its own lease, which ``cluster.lease`` returns inside that work. It
+    ends before another member may start the same work, and the library cancels the work in time. Check the
+    lease yourself before a step that cannot be undone, and in threads, which cannot be cancelled.
+
+    Elsewhere ``cluster.lease`` is the member's lease. It is renewed while there is exclusive work, and inside
+    ``with cluster.lease:``. A valid lease means that a majority has just confirmed this member's view, so a
+    service can use it to stop answering when it is cut off.
+    """
+
+    def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:
+        self._until = until
+        self._client = shared
+        self._clock = clock if shared is None else shared.clock
+        self._holders: list[object] = []
+
+    @property
+    def expires_at(self) -> float:
+        """When the lease ends, in seconds of ``CLOCK_BOOTTIME``, or ``CLOCK_MONOTONIC`` outside Linux.
+
+        All processes of a host share that clock, so another process can enforce the deadline. Once you have
+        read this attribute, the next owner waits for the deadline even if a directory proves that this
+        process has died.
+        """
+        if self._client is not None:
+            self._client.share_deadline()
+        return self._until()
+
+    @property
+    def token(self) -> FencingToken | None:
+        """The fencing token of the work that holds this lease, as for ``restore``; None outside such work."""
+        return None
+
+    @property
+    def remaining(self) -> float:
+        """Seconds for which the lease is certainly valid; 0 when it is not."""
+        return max(0.0, self._until() - self._clock())
+
+    @property
+    def valid(self) -> bool:
+        """Whether the lease is valid now."""
+        return self._until() > self._clock()
+
+    def check(self) -> None:
+        """Raise :class:`LeaseLost` unless the lease is valid now."""
+        if not self.valid:
+            problem = "the lease has ended, and another member may take over; stop the exclusive work now"
+            client = self._client
+            if client is not None and client.is_wanted and client.until <= self._clock():
+                problem += f"; {client.explain_lapse()}"
+            raise LeaseLost(problem)
+
+    async def lost(self) -> None:
+        """Return when the lease is not valid."""
+        while left := self.remaining:  # noqa: ASYNC110 - a renewal moves the end, and nothing else does
+            await asyncio.sleep(left)
+
+    async def renewed(self) -> None:
+        """Return when :attr:`expires_at` has changed. Await it on the event loop of the work."""
+        before = self._until()
+        while self._until() == before:
+            await self._wait_for_change()
+
+    async def _wait_for_change(self) -> None:
+        await asyncio.sleep(POLL)
+
+    def __enter__(self) -> Self:
+        """Keep a lease within the block, also without exclusive work. It takes a moment until it is valid."""
+        if self._client is not None:
+            self._holders.append(holder := object())
+            self._client.acquire(holder)
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if self._client is not None and self._holders:
+            self._client.give_up(self._holders.pop())
+
+    def __repr__(self) -> str:
+        return f"Lease({self.remaining:.1f} s remaining)"
+
+
+current: ContextVar[Lease | None] = ContextVar("rapid.lease", default=None)
+"""The lease of the exclusive work that the present task does."""
+
+
+def find_lease(client: LeaseClient) -> Lease:
+    """Return the lease of the present task's work if that work is this member's, else the member's lease."""
+    lease = current.get()
+    return lease if lease is not None and lease._client is client else Lease(lambda: client.until, client)

@@ -1,0 +1,283 @@
+"""Shares a member's lease among its exclusive work, and announces the offers of that work."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future
+from math import inf
+from typing import TYPE_CHECKING, Protocol
+
+from rapid._base.concurrency.originals import Lock
+from rapid._member.runtime.announcer import Announcer
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.kept_items import Kept, serve_kept_items
+from rapid._member.runtime.services.survey import serve_survey
+from rapid.overlay.age import OwnAge
+from rapid.protocol.lease.durations import Durations
+from rapid.protocol.lease.offers import Offer
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.feed import Feed
+    from rapid._member.runtime.running import RunningMember
+    from rapid.overlay.configuration import Configuration
+    from rapid.overlay.member import Member, NodeId
+    from rapid.protocol.outputs import Installed, LeaseRenewed
+    from rapid.settings import Settings
+    from rapid.views.view import View
+    from rapid.views.work_status import WorkStatus
+
+__all__ = ["Block", "LeaseClient", "Version", "Work"]
+
+Version = tuple[str, int]
+"""The id of a cluster, and the version of a view in it."""
+
+
+class Work(Protocol):
+    """Anything that works under a member's lease, as the member sees it. Any thread may call the methods."""
+
+    def on_renewed(self, event: LeaseRenewed) -> None:
+        """Take a renewal, on the library's thread."""
+
+    def status(self) -> WorkStatus:
+        """Return the entry for ``cluster.work``."""
+
+
+class Block(Work, Protocol):
+    """Work on the items that views assign: a singleton or a set of shards."""
+
+    @property
+    def offer(self) -> Offer | None:
+        """What the block announces; None if it takes no items, or needs no lease."""
+
+    def kept(self) -> Kept:
+        """Return the lost items that are not released yet."""
+
+    def retire(self) -> Future[None]:
+        """Hand off all items, because the member leaves."""
+
+    def cancel_work(self) -> None:
+        """Cut the hand-offs of :meth:`retire` short, because their time is up."""
+
+
+class LeaseClient:
+    """Shares one member's lease among its blocks, and has their offers announced. Thread-safe.
+
+    A block reads ``services.changes(first=True)``, holds the lease between :meth:`acquire` and
+    :meth:`give_up`, and calls :meth:`release` for each view once what the view takes away has stopped.
+    """
+
+    def __init__(self, member: RunningMember, feed: Feed, settings: Settings, *, idle: bool = False) -> None:
+        self.clock: Callable[[], float] = member.environment.clock
+        self.durations: Durations = Durations(settings.lease)
+        self.until: float = -inf
+        """When the lease ends that every holder may rely on."""
+        self.hurried = False
+        """Whether a hand-off was cancelled, so that nobody wants to wait for this member to leave."""
+        self.runs_out = False
+        """Whether the lease is meant to end, because the process does so without a hand-off."""
+        self.inherited: Version = ("", 0)
+        """The last version in which an ended block, or an earlier process with this state file, had items."""
+        self.share_deadline: Callable[[], None] = lambda: None
+        """Records that another process may work until the lease ends, even after this one has died."""
+        self.has_stopped_work: Callable[[NodeId], bool] = lambda node_id: False
+        """Returns whether a member has provably ended with all its work. Only on the library's thread."""
+        self.explain_lapse: Callable[[], str] = lambda: "no renewal came in time"
+        """Returns the likely reason why the lease was not renewed, with the remedy."""
+        self.guard_renewals: Callable[[LeaseClient], None] = lambda client: None
+        """Keeps the calling event loop from starving the library's thread until the lease ends."""
+        self._lock = Lock()
+        self._member = member
+        self._feed = feed
+        self._announcer = Announcer(member, lambda: feed.closed, idle=idle)
+        self.age: OwnAge = OwnAge()
+        """The mark of the member's age. It changes with the next announcement."""
+        self.is_warming_up: bool = False
+        """Whether the first lease waits for the witness, and no longer than in any new cluster."""
+        self._work: dict[Work, None] = {}
+        self._blocks: dict[Block, None] = {}
+        self._named: dict[tuple[str, str], tuple[Block, ...]] = {}
+        self._serves = False
+        # only on the library's thread
+        self._holders: dict[object, None] = {}
+        self._unreleased: set[object] = set()
+        """The holders that have not released the installed version."""
+        self._configuration: Configuration | None = None
+        self._installed: Version | None = None
+        self._renewed: LeaseRenewed | None = None
+
+    @property
+    def view(self) -> View | None:
+        """The member's newest view."""
+        return self._feed.view
+
+    @property
+    def closed(self) -> bool:
+        """Whether the member has ended."""
+        return self._feed.closed
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether any holder needs the lease."""
+        return bool(self._holders)
+
+    @property
+    def work(self) -> tuple[Work, ...]:
+        """All that is registered, in that order."""
+        return tuple(self._work)
+
+    @property
+    def blocks(self) -> tuple[Block, ...]:
+        """The blocks that are entered."""
+        return tuple(self._blocks)
+
+    def find_blocks(self, kind: str, name: str) -> dict[Block, Offer]:
+        """Return the entered blocks that offer to work under this name, with their offers."""
+        return {block: offer for block in self._named.get((kind, name), ()) if (offer := block.offer)}
+
+    def register(self, work: Work) -> None:
+        """Show work in the member's status, and give it the renewals once it has acquired the lease."""
+        self._work[work] = None
+
+    def unregister(self, work: Work) -> None:
+        """Remove work that has ended. Its offer is withdrawn soon afterwards."""
+        self._work.pop(work, None)
+        self._announcer.let_expire(work)
+
+    def register_block(self, block: Block) -> None:
+        """As :meth:`register`. The member also answers for its items, and retires it before a leave."""
+        self.register(block)
+        self._blocks[block] = None
+        if (offer := block.offer) is not None:
+            with self._lock:
+                self._named[offer.kind, offer.name] = (*self.find_blocks(offer.kind, offer.name), block)
+            self._member.call(self._serve)
+
+    def unregister_block(self, block: Block) -> None:
+        """As :meth:`unregister`."""
+        self._blocks.pop(block, None)
+        if (offer := block.offer) is not None:
+            with self._lock:
+                key = offer.kind, offer.name
+                if others := tuple(one for one in self._named.get(key, ()) if one is not block):
+                    self._named[key] = others
+                else:
+                    self._named.pop(key, None)
+        self.unregister(block)
+
+    # offers
+
+    def offer(self, block: object, offer: Offer | None) -> Future[View]:
+        """Announce a block's offer, or withdraw it with None. The future gives the first view with it."""
+        return self._announcer.offer(block, offer)
+
+    @property
+    def has_many_blocks(self) -> bool:
+        """Whether a view change for each block would take too long."""
+        return self._announcer.has_many
+
+    def with_marks(self, metadata: Mapping[str, str]) -> dict[str, str]:
+        """Return the metadata with the library's present marks in place of earlier ones."""
+        return self._announcer.with_marks(self.age.with_mark(metadata))
+
+    # the lease
+
+    def acquire(self, holder: object) -> None:
+        """Keep the lease renewed for a holder. A registered block gets each renewal."""
+        self._member.call(lambda: self._acquire(holder))
+        self.guard_renewals(self)
+
+    def release(self, holder: object, cluster_id: str, version: int) -> None:
+        """Confirm that the holder's work that this version takes away has stopped."""
+        self._member.call(lambda: self._release(holder, (cluster_id, version)))
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the last renewal still lasts. During a hand-off that is longer than ``until``."""
+        renewed = self._renewed
+        return max(self.until, -inf if renewed is None else renewed.until) > self.clock()
+
+    def give_up(self, holder: object, last_owned: Version | None = None) -> None:
+        """Confirm that the holder works on nothing, and never will. It had items until ``last_owned``."""
+        if last_owned is not None:
+            with self._lock:
+                is_present = self.view is not None and self.view.cluster_id == last_owned[0]
+                if is_present and (last_owned[0] != self.inherited[0] or last_owned > self.inherited):
+                    self.inherited = last_owned
+        self._member.call(lambda: self._give_up(holder))
+
+    # the remaining methods run on the library's thread
+
+    def set_sick(self, reason: str | None) -> None:
+        """Have :meth:`with_marks` mark the member as sick, or no longer."""
+        self._announcer.set_sick(reason)
+
+    def find_marked_members(self, view: View) -> Sequence[Member] | None:
+        """Return a view's members with their levels, which it hides; None unless it is the newest."""
+        known = self._configuration
+        if known is None or (str(known.cluster_id), known.version) != (view.cluster_id, view.version):
+            return None
+        return known.members
+
+    def on_installed(self, event: Installed) -> None:
+        """Take a new version, before the blocks learn of it."""
+        configuration = self._configuration = event.configuration
+        self.durations.follow(configuration, clock())
+        installed = str(configuration.cluster_id), configuration.version
+        if self._installed is None:
+            self.inherited = installed
+        self._installed, self._renewed = installed, None
+        self._announcer.on_installed(configuration.level)
+        # a holder that is not registered has nothing to release
+        self._unreleased = self._holders.keys() & self._work.copy()
+        if self._holders:
+            self._member.call(self._release_version)  # the node is still handling the input
+
+    def on_renewed(self, event: LeaseRenewed) -> None:
+        """Pass a lease on to the blocks."""
+        self._renewed = event
+        self._extend()
+        for work in self.work:
+            if work in self._holders:
+                work.on_renewed(event)
+
+    def _acquire(self, holder: object) -> None:
+        # it works on nothing, and begins only with a lease on this version or a later one
+        self._holders[holder] = None
+        if len(self._holders) == 1:
+            self._member.use_lease(True)
+        elif self._renewed is not None and holder in self._work:
+            holder.on_renewed(self._renewed)
+
+    def _release(self, holder: object, version: Version) -> None:
+        if holder in self._holders and version == self._installed:
+            self._unreleased.discard(holder)
+            self._release_version()
+
+    def _give_up(self, holder: object) -> None:
+        self._holders.pop(holder, None)
+        self._unreleased.discard(holder)
+        if self._holders:
+            self._release_version()
+        else:
+            self.until, self._renewed = -inf, None
+            self._member.use_lease(False)
+
+    def _release_version(self) -> None:
+        if self._holders and self._installed is not None and not self._unreleased:
+            self._member.release(*self._installed)
+            self._extend()
+
+    def _extend(self) -> None:
+        if self._renewed is not None and not self._unreleased:
+            self.until = max(self.until, self._renewed.until)
+
+    def _serve(self) -> None:
+        if not self._serves:
+            self._serves = True
+            serve_survey(self._member.calls, lambda: [work.status() for work in self.work])
+            serve_kept_items(self._member.calls, lambda: self._member.node_id, self._find_kept)
+
+    def _find_kept(self, kind: str, name: str) -> list[Kept]:
+        """Return what each block of this name keeps. A block that is entered later begins with no item."""
+        found = [block.kept() for block in self.find_blocks(kind, name)]
+        return found or [Kept(*(self._installed or ("", 0)), ())]

@@ -1,0 +1,71 @@
+"""Notices a blocked event loop for the blocks that have no ``hung_after`` of their own."""
+
+from __future__ import annotations
+
+import asyncio
+from contextvars import copy_context
+from logging import ERROR, WARNING
+from typing import TYPE_CHECKING
+
+from rapid._base.log import log
+from rapid._member.runtime.services.survey import LOCKS_PREFIX
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.services import Services
+
+__all__ = ["LoopWatch"]
+
+HUNG_AFTER = 10.0
+INTERVAL = 1.0
+
+
+class LoopWatch:
+    """Watches the running loop from the library's thread, until :meth:`stop`."""
+
+    def __init__(self, services: Services, block: str) -> None:
+        self._services, self._block = services, block
+        self._loop, self._context = asyncio.get_running_loop(), copy_context()
+        self._unanswered = 0
+        """Checks in a row without an answer. A suspended process counts none."""
+        self._is_hung = self._is_stopped = False
+        services.call_later(INTERVAL, self._check)
+
+    def stop(self) -> None:
+        """End the checks. Thread-safe."""
+        self._is_stopped = True
+        self._services.call(lambda: self._services.report_hang(self, None))
+
+    def _check(self) -> None:
+        services = self._services
+        if self._is_stopped:
+            return
+        if not self._unanswered:
+            try:
+                self._loop.call_soon_threadsafe(services.call, self._on_answer, context=self._context.copy())
+            except RuntimeError:  # the loop is closed
+                return
+        elif not self._is_hung and self._unanswered * INTERVAL >= HUNG_AFTER and not self._has_own_limit():
+            self._is_hung = True
+            services.count("event_loop_hangs")
+            services.report_hang(self, f"the event loop of {self._block} does not respond")
+            log.report(
+                ERROR,
+                "the event loop of a block does not respond: its work stands still",
+                block=self._block,
+                seconds=HUNG_AFTER,
+                move_when_hung=False,
+            )
+        self._unanswered += 1
+        services.call_later(INTERVAL, self._check)
+
+    def _on_answer(self) -> None:
+        self._unanswered = 0
+        if self._is_hung:
+            self._is_hung = False
+            self._services.report_hang(self, None)
+            log.report(WARNING, "the event loop of a block responds again", block=self._block)
+
+    def _has_own_limit(self) -> bool:
+        """Return whether the application has a singleton or shards, whose ``hung_after`` may be longer."""
+        blocks = (work.status() for work in self._services.lease.work)
+        return any(block.kind != "locks" and not block.name.startswith(LOCKS_PREFIX) for block in blocks)

@@ -1,0 +1,91 @@
+"""Passes a grantor's call on to a member that the grantor cannot reach.
+
+One broken link removes neither of its members, so locks would wait for as long as it is broken.
+
+A request is one line of JSON, ``[addressee, service, seconds]``, and then the payload. A response is one byte
+for the outcome, and then the addressee's response. Any failure but an absent service is the relay's error.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from rapid._member.runtime.services.survey import LOCKS_PREFIX
+from rapid._member.transport.calls.frames import NAME_LIMIT
+from rapid.errors import NotExecuted, ServiceAbsent, StateError, WireError
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.services import Services
+    from rapid._member.runtime.services.calls import Calls
+    from rapid.overlay.member import Endpoint
+
+__all__ = ["request_through", "serve_relay"]
+
+SERVICE = "rapid.relay"
+LONGEST = 60.0
+"""The most seconds that a relay waits for the addressee."""
+_ANSWERED, _ABSENT = b"+", b"-"
+
+
+def serve_relay(services: Services) -> None:
+    """Relay calls on the running loop for the rest of the member's life. Idempotent."""
+    calls = services.calls
+
+    async def relay(sender: Endpoint, request: bytes) -> bytes:
+        try:
+            address, service, seconds, payload = _decode(request)
+        except WireError:
+            services.count("malformed:call")
+            raise NotExecuted("the request to relay is malformed") from None
+        # only to members, so that no peer can have this process connect to an address of its choice
+        if (member := _find_member(services, address)) is None:
+            raise NotExecuted("the addressee is not in the view of the relay")
+        try:
+            return _ANSWERED + await calls.request(member, service, payload, seconds)
+        except ServiceAbsent:
+            return _ABSENT
+
+    with suppress(StateError):
+        calls.serve(SERVICE, relay)
+
+
+async def request_through(
+    calls: Calls, relay: Endpoint, to: Endpoint, service: str, payload: bytes, seconds: float
+) -> bytes:
+    """Call a member through another one; otherwise as :meth:`Calls.request`.
+
+    Raises:
+        ServiceAbsent: The addressee lacks the service.
+        WireError: The response of the relay is malformed.
+    """
+    request = json.dumps([str(to), service, seconds]).encode() + b"\n" + payload
+    try:
+        response = await calls.request(relay, SERVICE, request, seconds)
+    except ServiceAbsent:
+        # that says nothing of the addressee, whose locks the grantor would drop
+        raise NotExecuted(f"{relay} relays no calls") from None
+    if response == _ABSENT:
+        raise ServiceAbsent(f"{to} does not offer {service!r}")
+    if not response.startswith(_ANSWERED):
+        raise WireError("call")
+    return response[1:]
+
+
+def _find_member(services: Services, address: str) -> Endpoint | None:
+    with suppress(ValueError):
+        if services.view is not None and (member := services.view.member(address)) is not None:
+            return member.endpoint
+    return None
+
+
+def _decode(request: bytes) -> tuple[str, str, float, bytes]:
+    header, _, payload = request.partition(b"\n")
+    with suppress(ValueError, RecursionError):
+        match json.loads(header):
+            # the addressee takes the relay for the sender, which only blocks of locks do not care about
+            case [str(address), str(service), float(seconds)] if service.startswith(LOCKS_PREFIX):
+                if 0 < seconds <= LONGEST and len(service.encode()) <= NAME_LIMIT:
+                    return address, service, seconds, payload
+    raise WireError("call")

@@ -1,0 +1,95 @@
+"""How a member was told to find its cluster. Adapters derive senders from that, and look for workers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Protocol
+
+from rapid._member.runtime.advertise import AUTO
+from rapid._member.runtime.seeds import Directory, as_seeds
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from rapid._member.runtime.directory import Claim, Registration
+    from rapid._member.runtime.options import Options
+    from rapid.overlay.member import Endpoint
+    from rapid.views.view import View
+
+__all__ = ["DirectoryReader", "Setup"]
+
+
+class DirectoryReader(Protocol):
+    """Sees the members that have registered in a directory, and registers nothing."""
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        """Return the members that are running. Raises OSError."""
+
+    def has_voter_of(self, view: View) -> bool:
+        """Return whether a voter of this view runs."""
+
+    def close(self) -> None:
+        """Release the directory."""
+
+
+class Setup:
+    """The arguments of one member, which may not have started."""
+
+    def __init__(self, listen: Endpoint, advertise: Endpoint | None, options: Options) -> None:
+        self.listen = listen
+        self.advertise = advertise
+        self.cluster_name = options.cluster_name
+        self.has_seeds = options.seeds is not None
+        self.directory: Path | None = options.seeds.path if isinstance(options.seeds, Directory) else None
+        """The path of :func:`rapid.discovery.directory`, if that provides the seeds."""
+        self._options = options
+
+    async def list_seeds(self) -> tuple[Endpoint, ...]:
+        """Ask the provider for the seeds, and raise whatever it does."""
+        provider = self._options.seeds
+        return () if provider is None else as_seeds(await provider())
+
+    def read_directory(self) -> DirectoryReader:
+        """Return a reader of :attr:`directory`, which the caller must close."""
+        from rapid._member.runtime.directory import Registration  # most members have no directory
+
+        assert self.directory is not None, "the caller has looked"
+        return Registration(self.directory, self.cluster_name)
+
+    def claim_directory(self) -> Claim:
+        """Return a claim on :attr:`directory`, which the caller must close."""
+        from rapid._member.runtime.directory import Claim
+
+        assert self.directory is not None, "the caller has looked"
+        return Claim(self.directory, self.cluster_name)
+
+    def sender_options(self, has_joined: Callable[[], bool] | None = None) -> dict[str, Any]:
+        """Return the arguments of a member that reaches the cluster of this one, and takes no part in it.
+
+        It gets no state, metadata or health check: a role would give it keys, and its checks could evict
+        workers. With ``has_joined`` it is no seed in a directory, and reads that only until it has joined.
+        """
+        options, seeds = self._options, self._options.seeds
+        if has_joined is not None and isinstance(seeds, Directory):
+            seeds = _SenderDirectory(seeds.path, seeds.is_relative, only_sends=True, has_joined=has_joined)
+        return {
+            "listen": self.listen,
+            "advertise": "auto" if self.advertise == AUTO else self.advertise,
+            "seeds": seeds,
+            "votes": False,
+            **{name: getattr(options, name) for name in ("settings", "tls", "cluster_name")},
+            "cluster_id": options.cluster_id and str(options.cluster_id),
+        }
+
+
+@dataclass(frozen=True, kw_only=True)
+class _SenderDirectory(Directory):
+    """Gives seeds only for the join: news of a sender's old cluster would stop the work of the next one."""
+
+    has_joined: Callable[[], bool]
+
+    def open(self, cluster_name: str | None) -> Registration:
+        registration = super().open(cluster_name)
+        registration.is_settled = self.has_joined
+        return registration

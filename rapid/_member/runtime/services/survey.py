@@ -1,0 +1,175 @@
+"""Asks the members which work they do and which locks they hold, for pages and tables."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import asdict, fields
+from math import isfinite
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from rapid.errors import CallError, WireError
+from rapid.views.lock_status import LockStatus
+from rapid.views.work_status import WorkStatus
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.services.calls import Calls
+    from rapid.overlay.member import Endpoint
+    from rapid.views.view import View
+
+__all__ = ["AT_ONCE", "LOCKS_PREFIX", "LockBlock", "serve_lock_survey"]
+
+Answer = TypeVar("Answer")
+
+SERVICE = "survey"
+AT_ONCE = 32
+"""Members that are asked at the same time."""
+LOCKS_PREFIX = "rapid.locks:"
+"""The beginning of the name under which a block of locks offers its grantor."""
+
+
+class LockBlock(ABC):
+    """A block of locks, as its member's status sees it."""
+
+    @property
+    @abstractmethod
+    def name(self) -> str:
+        """The name that the application gave."""
+
+    @property
+    @abstractmethod
+    def polled_at(self) -> float:
+        """When a grantor last reached it."""
+
+    @abstractmethod
+    def list_locks(self) -> list[LockStatus]:
+        """Return what this member holds and awaits."""
+
+    @abstractmethod
+    def list_unheard(self) -> list[Endpoint]:
+        """Return the members whose locks this one had yet to learn when it last was the grantor."""
+
+
+def lock_blocks(work: Iterable[object]) -> list[LockBlock]:
+    """Return the blocks of locks among a member's work."""
+    return [one for one in work if isinstance(one, LockBlock)]
+
+
+def has_locks(view: View) -> bool:
+    """Return whether a view shows any member in a block of locks."""
+    distinct = {id(offers): offers for offers in view.offers.values()}  # equal offers are mostly one object
+    return any(offer.name.startswith(LOCKS_PREFIX) for offers in distinct.values() for offer in offers)
+
+
+def find_grantor(view: View, block: str) -> Endpoint | None:
+    """Return the member that grants the locks of a block in this view."""
+    grantor = view.offering("singleton", LOCKS_PREFIX + block).leader(name=LOCKS_PREFIX + block)
+    return None if grantor is None else grantor.endpoint
+
+
+def serve_survey(calls: Calls, statuses: Callable[[], list[WorkStatus]]) -> None:
+    """Answer surveys on the running loop. On the library's loop, a hung application is reported too."""
+    import json  # every member loads this module, and few take part in surveys
+
+    async def answer(sender: Endpoint, payload: bytes) -> bytes:
+        return json.dumps([asdict(status) for status in statuses()]).encode()
+
+    calls.serve(SERVICE, answer)
+
+
+def serve_lock_survey(calls: Calls, block: LockBlock) -> Callable[[], None]:
+    """List a block's locks for surveys, on the running loop. Return a function that stops that."""
+    import json
+
+    async def answer(sender: Endpoint, payload: bytes) -> bytes:
+        rows = [(it.block, it.name, it.limit, it.token, it.seconds) for it in block.list_locks()]
+        return json.dumps(rows).encode()
+
+    return calls.serve(f"list:{LOCKS_PREFIX}{block.name}", answer)
+
+
+async def survey(
+    calls: Calls, members: Iterable[Endpoint], seconds: float
+) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
+    """Return the blocks of each member; None for a member that gives no valid answer in time."""
+
+    async def ask(at: Endpoint, deadline: float) -> tuple[WorkStatus, ...]:
+        return await _request_rows(calls, at, SERVICE, deadline, _read_status)
+
+    return await _ask_each(members, seconds, ask)
+
+
+async def survey_locks(
+    calls: Calls, count: Callable[[str], None], view: View, seconds: float
+) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
+    """Return the locks of each member that is in a block of locks; None without a valid answer in time.
+
+    The members are asked, and not the grantor: they have the record, also while no grantor is ready.
+    """
+
+    async def ask(at: Endpoint, deadline: float) -> tuple[LockStatus, ...]:
+        locks: tuple[LockStatus, ...] = ()
+        try:
+            for name in blocks[at]:
+                locks += await _request_rows(calls, at, f"list:{name}", deadline, _read_lock)
+        except WireError:
+            count("malformed:call")
+            raise
+        return locks
+
+    blocks = {
+        at: names
+        for at, offers in view.offers.items()
+        if (names := dict.fromkeys(offer.name for offer in offers if offer.name.startswith(LOCKS_PREFIX)))
+    }
+    return await _ask_each(blocks, seconds, ask)
+
+
+async def _ask_each(
+    members: Iterable[Endpoint], seconds: float, ask: Callable[[Endpoint, float], Awaitable[Answer]]
+) -> dict[Endpoint, Answer | None]:
+    """Call ``ask`` with each member and the common deadline, for a few members at a time."""
+    found: dict[Endpoint, Answer | None] = dict.fromkeys(members)
+    deadline, waiting = asyncio.get_running_loop().time() + seconds, iter(tuple(found))
+
+    async def ask_in_turn() -> None:
+        for endpoint in waiting:
+            try:
+                found[endpoint] = await ask(endpoint, deadline)
+            except (CallError, WireError):
+                continue
+
+    await asyncio.gather(*(ask_in_turn() for _ in range(min(AT_ONCE, len(found)))))
+    return found
+
+
+async def _request_rows(
+    calls: Calls, at: Endpoint, service: str, deadline: float, read: Callable[[Any], Answer]
+) -> tuple[Answer, ...]:
+    """Return the rows of a member's answer, or raise :class:`CallError` or :class:`WireError`."""
+    import json
+
+    try:
+        rows = json.loads(await calls.request(at, service, b"", deadline - asyncio.get_running_loop().time()))
+        if isinstance(rows, list):
+            return tuple(map(read, rows))
+    except (ValueError, TypeError, KeyError, OverflowError, RecursionError) as error:
+        raise WireError("call") from error
+    raise WireError("call")
+
+
+def _read_lock(row: Any) -> LockStatus:
+    """Return the lock in an answer, without the fields that a later version has added."""
+    match row:
+        case [str(block), str(name), int(limit), str() | None as token, float() | int() as seconds, *_]:
+            if limit >= 1 and isfinite(seconds):
+                f"{block}{name}{token}".encode()  # JSON admits lone surrogates, which no terminal prints
+                return LockStatus(block, name, limit, token, seconds)
+    raise WireError("call")
+
+
+def _read_status(row: dict[str, Any]) -> WorkStatus:
+    """Return the status in an answer, without the fields that a later version has added."""
+    row["sample"] = tuple(row["sample"])
+    return WorkStatus(**{field.name: row[field.name] for field in fields(WorkStatus)})

@@ -1,0 +1,137 @@
+"""The application's check of its own member, and the rule by which its results make the member sick."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from math import inf
+
+from rapid._base.arguments import require_whole
+from rapid._base.callables import require_function
+from rapid.durations import Duration, require_finite_seconds, require_seconds
+from rapid.errors import MetadataError, SettingsError
+from rapid.overlay.member import METADATA_LIMIT, SENDER_KEY, SICK, SICK_KEY
+
+CheckFunction = Callable[[], Awaitable[bool] | bool]
+"""Returns whether this process can do its work."""
+
+REASON_LIMIT = 200
+"""The most bytes of a reason, which travels in the metadata."""
+ROOM = REASON_LIMIT + 100
+"""The bytes of metadata that a member with a check keeps free for the reason and the library's marks."""
+SHORTEST_REST = 1.0
+LONGEST_REST = 30.0
+"""Bounds of the seconds for which a member stays sick. The time doubles with each relapse."""
+CURED_AFTER = 60.0
+"""Seconds of health after which a failure is no relapse."""
+
+
+class SelfCheck:
+    """A check of this process with its timing, for the argument ``self_check`` of :class:`rapid.Cluster`.
+
+    Args:
+        function: Takes no arguments, and returns True while the process can do its work. Any other result
+            fails, as does an exception, whose text all members see. An async function runs on the event loop
+            that has started the member, and a plain one on a thread.
+        interval: Seconds from the start of one check to the start of the next. After the first timeout of a
+            healthy member, the next check starts ``timeout`` seconds early.
+        timeout: Seconds after which a call fails; half the interval by default. An async function is then
+            cancelled. A plain one cannot be, so the next check waits for it. That is still one failure.
+        failures: How many failures in a row make the member sick.
+        passes: How many passes in a row make it healthy again.
+        hung_after: Seconds after its timeout at which a call counts as hung, so that the next may run beside
+            it; by default 5, or the interval if that is longer. A sick member waits at least 5 s, and twice
+            as long for each further hung call, up to 5 minutes.
+
+    Raises:
+        SettingsError: An argument is out of range, or the function needs arguments.
+    """
+
+    hung_after: float = 5.0  # also for the pickles and subclasses of earlier releases
+    """Seconds for which a call that has timed out keeps the next from starting."""
+
+    def __init__(
+        self,
+        function: CheckFunction,
+        *,
+        interval: Duration = 2.0,
+        timeout: Duration | None = None,
+        failures: int = 2,
+        passes: int = 2,
+        hung_after: Duration | None = None,
+    ) -> None:
+        instead = "a function without arguments that returns True or False; health_check checks other members"
+        require_function("self_check", function, 0, instead)
+        require_whole("failures", failures, 1)
+        require_whole("passes", passes, 1)
+        self.function: CheckFunction = function
+        """The check."""
+        self.interval: float = _require_positive("interval", interval)
+        """Seconds between checks."""
+        self.timeout: float = self.interval / 2 if timeout is None else _require_positive("timeout", timeout)
+        """Seconds that a check may take."""
+        self.failures: int = failures
+        """The failures in a row that make the member sick."""
+        self.passes: int = passes
+        """The passes in a row that make it healthy again."""
+        if hung_after is None:
+            hung_after = max(self.hung_after, self.interval)
+        self.hung_after = require_finite_seconds("hung_after", hung_after)
+
+
+class Sickness:
+    """Turns the results of a check into a verdict that changes rarely, because each change costs a view."""
+
+    def __init__(self, check: SelfCheck) -> None:
+        self.reason: str | None = None
+        """The last failure while the member is sick; None while it is well."""
+        self._check = check
+        self._has_passed = False
+        self._contrary = 0
+        """The results in a row that contradict the verdict."""
+        self._changed_at = -inf
+        self._rest = SHORTEST_REST
+
+    @property
+    def has_failed_once(self) -> bool:
+        """Whether the member is healthy, and only its last check has failed."""
+        return self.reason is None and self._contrary == 1
+
+    def record(self, failure: str | None, now: float) -> None:
+        """Take the result of a check, which is None for a pass."""
+        # a starting member is sick until its first pass
+        if not self._has_passed or (failure is None) is (self.reason is None):
+            self.reason, self._contrary = failure, 0
+            self._has_passed |= failure is None
+            return
+        self._contrary += 1
+        lasted = now - self._changed_at
+        if failure is None:
+            if self._contrary < self._check.passes or lasted < self._rest:
+                return
+        elif self._contrary < self._check.failures:
+            return
+        else:
+            self._rest = SHORTEST_REST if lasted > CURED_AFTER else min(2 * self._rest, LONGEST_REST)
+        self.reason, self._contrary, self._changed_at = failure, 0, now
+
+
+def with_sickness(metadata: Mapping[str, str], reason: str | None) -> dict[str, str]:
+    """Return the metadata with the marks of a sick member, or without them if there is no ``reason``."""
+    earlier = (SENDER_KEY, SICK_KEY) if metadata.get(SENDER_KEY) == SICK else ()
+    kept = {key: value for key, value in metadata.items() if key not in earlier}
+    return kept if reason is None else kept | {SENDER_KEY: SICK, SICK_KEY: reason}
+
+
+def require_room(metadata: Mapping[str, str]) -> None:
+    """Raise :class:`MetadataError` if a member with these metadata could not say that it is sick."""
+    size = sum(
+        len(key.encode()) + len(value.encode()) for key, value in with_sickness(metadata, None).items()
+    )
+    if size > (limit := METADATA_LIMIT - ROOM):
+        raise MetadataError(f"the metadata have {size} bytes, but with a self_check the limit is {limit}")
+
+
+def _require_positive(field: str, value: Duration) -> float:
+    if not 0 < (seconds := require_seconds(field, value)) < inf:
+        raise SettingsError(field, f"expected a finite duration above 0, got {value!r}")
+    return seconds

@@ -1,0 +1,331 @@
+"""Lets members leave at a SIGTERM that the program does not handle. The signal then ends the process.
+
+A handler in Python runs only on the main thread, which may be inside a long call of a C library. So
+:mod:`faulthandler`, whose handler is in C, wakes a thread that does the work. The handler in Python only
+halts the main thread, so that the program takes no further step, as without the library.
+
+Both handlers stand in for ``SIG_DFL``: the program reads ``SIG_DFL`` where they are installed, and installs
+them by setting it. uvicorn, ddtrace and coverage end a process by setting the default and raising the signal
+again, and only a wrapper of ``signal.signal`` can act between those two steps.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from importlib import import_module
+from types import FrameType, SimpleNamespace
+from typing import Any, NoReturn, Protocol
+
+from rapid._base.concurrency.green import has_green_threads, is_main_thread
+from rapid._base.concurrency.originals import RLock, monotonic, sleep, system
+from rapid._base.concurrency.threads import start_thread, start_timer
+from rapid._base.concurrency.waiting import Event, wait_for_all
+from rapid._base.log import flush, log
+from rapid._base.system.unix import faulthandler, signal
+
+SIGTERM = signal.SIGTERM
+PING_TIMEOUT = 0.5
+"""Seconds for which the library's thread may be stuck before the main thread is allowed to go on."""
+PING_INTERVAL = 0.02
+MARGIN = 3.0
+"""Seconds for the log's last lines, after which the process exits in any case."""
+DUPLICATE_WINDOW = 0.75
+"""Seconds within which another SIGTERM is the same request: parents forward what their group got."""
+STATUS = 128 + SIGTERM
+"""The exit status where the signal cannot end the process: what a shell would report for it."""
+
+# `signal` looks these functions up at each call, so wrappers here also serve `from signal import signal`
+try:
+    _signal: Any = import_module("_signal")
+    _set_actual, _get_actual, _DEFAULT = _signal.signal, _signal.getsignal, _signal.SIG_DFL
+except (ImportError, AttributeError):
+    _signal = SimpleNamespace()  # no call passes it, as `_wrap_signal` finds out
+    _set_actual, _get_actual, _DEFAULT = signal.signal, signal.getsignal, signal.SIG_DFL
+
+
+class Leaver(Protocol):
+    """A member that leaves at SIGTERM."""
+
+    @property
+    def departure_timeout(self) -> float: ...
+    @property
+    def usual_departure_timeout(self) -> float: ...
+    def depart(self) -> Future[None]: ...
+    def stop(self) -> Future[None]: ...
+    def call(self, function: Callable[[], object]) -> None: ...
+
+
+class _Watch:
+    """The handler in C, and the thread that it wakes through a pipe."""
+
+    def __init__(self) -> None:
+        self.reader, self.writer = os.pipe()
+        if sys.platform != "win32":
+            os.set_blocking(self.writer, False)
+        try:
+            self.thread = start_thread(self._wait, "rapid sigterm")
+        except RuntimeError:
+            self.close_pipe()
+            raise
+        self._is_armed = False
+
+    def arm(self) -> None:
+        """Install the handler in C, in front of the one in Python if that is installed."""
+        if not self._is_armed:
+            faulthandler.register(
+                SIGTERM, self.writer, all_threads=False, chain=_get_actual(SIGTERM) is _halt
+            )
+            self._is_armed = True
+
+    def disarm(self) -> None:
+        """Remove the handler in C. That restores its predecessor, so it must precede any other change."""
+        if self._is_armed:
+            self._is_armed = False
+            faulthandler.unregister(SIGTERM)
+
+    def stop(self) -> None:
+        """Remove the handler in C, and end the thread."""
+        self.disarm()
+        system.write(self.writer, b"\0")  # the end of the pipe would not do: a child may have a copy
+        self.thread.join()
+        self.close_pipe()
+
+    def close_pipe(self) -> None:
+        system.close(self.reader)
+        system.close(self.writer)
+
+    def _wait(self) -> None:
+        if system.read(self.reader, 1) != b"\0":
+            _leave_and_end(self.reader)
+
+
+_members: dict[Leaver, None] = {}
+_watch: _Watch | None = None
+_lock = RLock()
+_is_ending = _was_asked = _has_warned = False
+_fork = threading.local()
+
+
+def prepare() -> None:
+    """Do the main thread's part of :func:`register`, which another thread is about to call."""
+    if _can_handle() and is_main_thread():
+        with _lock:
+            if _wrap_signal():
+                _stand_in()
+                if _watch is None and _is_unhandled():
+                    _set_actual(SIGTERM, _halt)
+
+
+def register(member: Leaver) -> None:
+    """Have a member leave at SIGTERM, whenever the program neither handles nor ignores the signal."""
+    with _lock:
+        if _can_handle() and _wrap_signal():
+            _members[member] = None
+            _stand_in()
+
+
+def _can_handle() -> bool:
+    return hasattr(faulthandler, "register") and hasattr(signal, "pthread_sigmask")  # not on Windows
+
+
+def unregister(member: object) -> None:
+    """Forget a member that has ended. The watch ends with the last one."""
+    global _members, _watch
+    with _lock:
+        _members = {one: None for one in _members if one is not member}
+        if not (_members or _watch is None or _is_ending):
+            watch, _watch = _watch, None
+            watch.stop()
+        _unwrap_signal()
+
+
+def restore_default() -> None:
+    """Remove the handler in Python once no member needs it. Only the main thread can."""
+    if is_main_thread():
+        with _lock:
+            if _watch is None:
+                _remove_halt()
+                _unwrap_signal()
+
+
+def await_end() -> None:
+    """Keep a process that has received SIGTERM from exiting with another status."""
+    if _is_ending and _watch is not None:
+        _watch.thread.join()
+
+
+def _wrap_signal() -> bool:
+    """Install the wrappers, and return whether the program's calls pass them.
+
+    If they do not, removing the handler in C would also remove a handler that the program has set since.
+    """
+    global _has_warned
+    _signal.signal, _signal.getsignal = _set_handler, _get_handler
+    if not _was_asked:
+        signal.getsignal(SIGTERM)
+    if _was_asked and signal.signal is not _set_actual:
+        return True
+    if not _has_warned:
+        _has_warned = True
+        reason = "the module signal does not call _signal in this Python; handle SIGTERM and call leave()"
+        log.report(logging.WARNING, "the member will not leave at SIGTERM", reason=reason)
+    return False
+
+
+def _unwrap_signal() -> None:
+    """Remove the wrappers, unless they have a handler to disguise, or another library has wrapped them."""
+    is_needed = _members or _watch is not None or _get_actual(SIGTERM) is _halt
+    if not is_needed and getattr(_signal, "signal", None) is _set_handler:
+        _signal.signal, _signal.getsignal = _set_actual, _get_actual
+
+
+def _get_handler(number: int, /) -> object:
+    """Serve :func:`signal.getsignal`."""
+    global _was_asked
+    _was_asked = True
+    return _disguise(_get_actual(number))
+
+
+def _set_handler(number: int, handler: object, /) -> object:
+    """Serve :func:`signal.signal`."""
+    if number != SIGTERM or not is_main_thread():
+        return _disguise(_set_actual(number, handler))
+    with _lock:
+        if _watch is not None:
+            _watch.disarm()
+        try:
+            return _disguise(_set_actual(number, _halt if _members and handler is _DEFAULT else handler))
+        finally:
+            _stand_in()
+
+
+def _disguise(handler: object) -> object:
+    return _DEFAULT if handler is _halt else handler
+
+
+def _stand_in() -> None:
+    """Replace the default effect of SIGTERM, if it applies and a member is running."""
+    global _watch
+    if not (_members and _is_unhandled()):
+        return
+    try:
+        watch = _watch = _watch or _Watch()
+        if is_main_thread() and _get_actual(SIGTERM) is not _halt:
+            watch.disarm()
+            _set_actual(SIGTERM, _halt)
+        watch.arm()
+    except (OSError, RuntimeError) as error:
+        log.warning("the member will not leave at SIGTERM", reason=str(error))
+
+
+def _halt(number: int, frame: FrameType | None) -> None:
+    """Halt the main thread until the process ends."""
+    if (watch := _watch) is None:
+        _end()
+    # the handler in C is missing while the program changes its handler
+    with suppress(OSError):
+        system.write(watch.writer, b"!")
+    if has_green_threads():
+        return  # the work that must end runs on this very thread
+    while (member := next(iter(_members.copy()), None)) is not None:
+        answered = Event()
+        member.call(answered.set)
+        # the signal may have interrupted this thread while it held a lock that the library needs
+        if not answered.wait(PING_TIMEOUT):
+            return
+        sleep(PING_INTERVAL)
+    watch.thread.join()
+    _end()
+
+
+def _end_at_second_signal(reader: int, timeout: float) -> NoReturn:
+    """Deny the members any stay beyond their usual ``timeout``.
+
+    An ordinary leave goes on, because stop scripts repeat the signal until the process has ended.
+    """
+    began = monotonic()
+    # the handler in C writes a traceback; the one in Python may write its mark long after the signal
+    while not system.read(reader, 4096).strip(b"!") or monotonic() < began + DUPLICATE_WINDOW:
+        pass
+    sleep(max(0.0, began + timeout - monotonic()))
+    for member in _members.copy():
+        member.stop()
+    sleep(PING_TIMEOUT)  # mostly the process ends sooner, after the members have logged why
+    _end()
+
+
+def _leave_and_end(reader: int) -> NoReturn:
+    global _is_ending
+    _is_ending = True
+    try:
+        members = list(_members.copy())
+        timeout = max((member.departure_timeout for member in members), default=0.0)
+        usual = max((member.usual_departure_timeout for member in members), default=0.0)
+        # the process must end even if this thread gets stuck
+        start_timer(timeout + MARGIN, lambda: os._exit(STATUS))
+        ends = [member.depart() for member in members]
+        with suppress(RuntimeError):
+            start_thread(lambda: _end_at_second_signal(reader, usual), "rapid second signal")
+        wait_for_all(ends, timeout + PING_TIMEOUT)
+        flush()
+    finally:
+        _end()
+
+
+def _end() -> NoReturn:
+    try:
+        import ctypes
+
+        # unlike signal.signal, this works on any thread
+        prototype = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int, ctypes.c_size_t)
+        prototype(("PyOS_setsig", ctypes.pythonapi))(SIGTERM, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [SIGTERM])
+        signal.raise_signal(SIGTERM)
+    finally:
+        os._exit(STATUS)  # the kernel spares PID 1
+
+
+def _remove_halt() -> None:
+    if _get_actual(SIGTERM) is _halt:
+        _set_actual(SIGTERM, _DEFAULT)
+
+
+def _is_unhandled() -> bool:
+    """Return whether SIGTERM has its default effect. Only Linux reveals the handlers of C libraries."""
+    if (handler := _get_actual(SIGTERM)) is not _DEFAULT:
+        return handler is _halt
+    with suppress(OSError), open("/proc/self/status", "rb") as status:
+        caught = [int(line.split()[1], 16) for line in status if line.startswith(b"SigCgt:")]
+        return not any(mask >> (SIGTERM - 1) & 1 for mask in caught)
+    return True
+
+
+def _before_fork() -> None:
+    # until the child has its default back, its SIGTERM would wake the parent's thread
+    _fork.mask = None if _watch is None else signal.pthread_sigmask(signal.SIG_BLOCK, [SIGTERM])
+
+
+def _after_fork() -> None:
+    if (mask := getattr(_fork, "mask", None)) is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _reset_in_child() -> None:
+    global _watch, _lock, _is_ending
+    watch, _watch, _lock, _is_ending = _watch, None, RLock(), False
+    _members.clear()
+    if watch is not None:
+        watch.disarm()
+        watch.close_pipe()
+    _remove_halt()
+    _after_fork()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_reset_in_child)

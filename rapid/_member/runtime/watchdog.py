@@ -1,0 +1,426 @@
+"""Watches a running member for problems that no event of the protocol reports, and finds their causes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from math import ceil, inf
+from typing import TYPE_CHECKING
+
+from rapid._base.log import log
+from rapid._member.runtime import causes, reloaders
+from rapid._member.runtime.journal import REMOVALS
+from rapid._member.runtime.seeds import is_lookup_error
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.survey import find_grantor, lock_blocks
+from rapid._member.runtime.stall_watch import PAUSE
+from rapid._member.runtime.witness import find_risk
+from rapid.overlay.bounded import BoundedDict
+from rapid.overlay.member import is_durable
+from rapid.protocol.join.contacts import CROWDED
+from rapid.protocol.outputs import (
+    Event,
+    Evicted,
+    Installed,
+    JoinDelayed,
+    LeaseRenewed,
+    OtherClusterFound,
+    Outranked,
+    QuorumLost,
+)
+from rapid.protocol.recovery.listing import wait_for_lag
+from rapid.views.removals import main_reason
+from rapid.views.status import MemberState
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.driver import Driver
+    from rapid._member.runtime.event_log import Lifecycle
+    from rapid._member.runtime.feed import Feed
+    from rapid._member.runtime.options import Options
+    from rapid._member.runtime.services.lease_client import LeaseClient
+    from rapid._member.transport.reachability import Outage
+    from rapid.overlay.cut import Cut
+    from rapid.overlay.member import Endpoint, NodeId
+    from rapid.protocol.node import Node
+
+JOIN_PATIENCE = 5.0
+"""Seconds after which a member that has not joined says why."""
+_IN_PROGRESS = r"seed \S+ is not in a cluster yet|cluster \w+ has not admitted this process yet($|; \S+: )"
+"""The reasons that a joiner also has when many processes start together."""
+_NO_SEED = r"no seed answered|seed \S+ (cannot be reached|does not answer)"
+"""The reasons that it also has while the list of a witness lags behind a rollout."""
+FOUNDING_PATIENCE = 10
+"""The time after which survivors say why nobody replaces their cluster, in ``join_attempt_timeout``."""
+UNREACHABLE_AFTER = 8
+"""Probe intervals for which connections to a member must fail. A member that has failed is removed sooner."""
+BLOCKED_AFTER = 10
+"""Leases without a renewal, or without a call of the grantor of locks. A failover takes about half."""
+PAUSE_KEPT = 30
+"""Probe intervals for which a pause or an outage counts as the cause of an eviction."""
+WARM_UP = 2.5
+"""Waits of the witness after a start, in which work may wait for it: one for this member's own listing,
+and one until its predecessors are dropped."""
+SILENT_CHECKS = 20
+"""Checks after which a silent replica is logged. Behind a service mesh, each replica starts like that."""
+NAMED = 20
+"""The most unreachable members in the status."""
+
+
+class Watchdog:
+    """Checks one member in each probe interval, and writes the results to its feed and its log.
+
+    It only observes: the node gets no input from it. All methods run on the library's thread.
+    """
+
+    def __init__(
+        self, feed: Feed, options: Options, driver: Driver, lease: LeaseClient, lifecycle: Lifecycle
+    ) -> None:
+        self.feed, self.options, self.driver, self.lease = feed, options, driver, lease
+        self.node: Node
+        self.unreachable: dict[Endpoint, Outage] = {}
+        self.mismatches: dict[Endpoint, str] = {}
+        """The peers whose secret or TLS differs, each with the error."""
+        self.planned_stops: BoundedDict[NodeId, None] = BoundedDict(REMOVALS)
+        """The removed members that had announced their stop."""
+        self.other_cluster: tuple[float, OtherClusterFound] | None = None
+        """The last other cluster that was found, and when."""
+        self.started_at = self.installed_at = 0.0
+        self._lifecycle = lifecycle
+        self._interval = options.settings.probe_interval
+        self._timer: asyncio.TimerHandle | None = None
+        self._join_timer: asyncio.TimerHandle | None = None
+        self._has_reported_checks = False
+        self._last_outages: tuple[float, dict[Endpoint, Outage]] = (-inf, {})
+        self._could_work_since = inf
+        """Since when the member has been healthy, and has wanted a lease."""
+        self._renewed_at = -inf
+        self._ended_at = inf
+        """Since when this member has known that its cluster has ended."""
+        self._lag = self._silent_checks = 0
+        self._logged_obstacle: str | None = None
+        self._logged_mismatches: set[Endpoint] = set()
+        self._was_cleared = False
+        self._has_resumed = False
+        """Whether the member is still the one of its state file."""
+        self._node_id: NodeId | None = None
+        """The member's id in its last view. The node has another one by the time it reports an eviction."""
+
+    def start(self, node: Node) -> None:
+        """Begin to check. The port is bound."""
+        self.node = node
+        self._has_resumed = self.driver.restored is not None
+        self.started_at = clock()
+        self.driver.stalls.check()
+        self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
+        self._check_tls()
+        if (risk := find_risk(self.options.seeds)) is not None:
+            log.report(logging.WARNING, "the selector may split a rollout", reason=risk)
+            self.feed.conditions.problems["selector"] = risk
+
+    def await_join(self) -> None:
+        """Begin the wait after which the member says why it has not joined."""
+        if self._timer is not None:
+            self._join_timer = asyncio.get_running_loop().call_later(JOIN_PATIENCE, self._check_join)
+
+    def stop(self) -> None:
+        """End the timers, which would keep a closed member in memory."""
+        for timer in (self._timer, self._join_timer):
+            if timer is not None:
+                timer.cancel()
+        self._timer = None
+
+    def observe(self, event: Event) -> str:
+        """Take an event before the application does. Return its likely cause, if it is a problem."""
+        match event:
+            case LeaseRenewed():
+                self._renewed_at = clock()
+                if self.feed.conditions.blocked:
+                    self._check_work()
+            case Installed(configuration, cut):
+                self.installed_at, self._node_id, self.feed.conditions.delay = (
+                    clock(),
+                    self.node.node_id,
+                    None,
+                )
+                self._check_founding()
+                self._check_loopback(configuration.size)
+                if cut is not None:
+                    self._follow_cut(cut)
+                if self.unreachable:
+                    self._set_unreachable(
+                        {at: it for at, it in self.unreachable.items() if at in configuration}
+                    )
+            case Outranked():
+                self.feed.conditions.outranked = event
+                self._check_work()
+            case OtherClusterFound():
+                self.other_cluster = clock(), event
+            case QuorumLost() if (
+                self.feed.conditions.confirmed
+            ):  # a member with a state file begins without a quorum
+                return self._explain_lost_quorum()
+            case JoinDelayed(rejoining=False):
+                self.feed.conditions.delay = self.join_problem()
+            case Evicted(rejoining=True) if self._is_restart():
+                self.feed.conditions.delay, self._has_resumed = "it was removed while it was stopped", False
+            case Evicted():
+                self.feed.conditions.delay = cause = self._explain_eviction()
+                self.feed.journal.evictions.append((clock(), cause))
+                return cause
+        return ""
+
+    def _follow_cut(self, cut: Cut) -> None:
+        transport = self.driver.transport
+        for removal in cut.removed:
+            if transport.outages.take_stop(removal.endpoint):
+                self.planned_stops[removal.node_id] = None
+        for joiner in cut.joined:
+            transport.outages.reached(joiner.endpoint)  # its predecessor had failed
+            transport.refusals.admitted(joiner.endpoint)
+
+    def _is_restart(self) -> bool:
+        """Return whether an eviction concerns the process that has left the state file behind."""
+        is_new = not self.feed.conditions.confirmed or clock() - self.started_at < PAUSE * self._interval
+        return is_new and self._has_resumed
+
+    def join_problem(self) -> str | None:
+        """Return why the member is not admitted now, or None if it is not trying."""
+        if (reason := self.node.join_problem) is None:
+            return None
+        errors, transport = self.driver.seed_errors(), self.driver.transport
+        # a seed answers on the joiner's own connection, but observers must open one to the joiner
+        is_unreached = transport.stats["messages_received"] and not transport.stats["streams_accepted"]
+        if is_unreached and not errors and not reason.endswith(CROWDED):  # in a crowd, it waits for its turn
+            errors = [f"no member has connected to {transport.me}: check `advertise`, and the firewall"]
+        return causes.explain_join(reason, errors)
+
+    def _tick(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
+        self.driver.stalls.check()
+        self.driver.stalls.warn_if_busy(self.driver.transport.me)
+        self.check_peers()
+        self._compare_health_checks()
+        self._check_lag()
+        self._check_replicas()
+        self._check_founding()
+        self._check_loopback(0 if self.feed.view is None else self.feed.view.size)
+        self._check_work()
+        self._check_reloader()
+
+    def _check_reloader(self) -> None:
+        if "reloader" not in self.feed.conditions.problems and reloaders.is_supervisor():
+            reason = "the reloader never restarts this process, so its member runs the old code after an edit"
+            self.feed.conditions.problems["reloader"] = reason
+            log.report(
+                logging.WARNING,
+                "a member runs in the reloader's own process",
+                reason=reason,
+                remedy=reloaders.REMEDY,
+            )
+
+    def _check_founding(self) -> None:
+        problem, now = self.node.founding_problem, clock()
+        self._ended_at = inf if problem is None else min(self._ended_at, now)
+        if not problem or now < self._ended_at + FOUNDING_PATIENCE * self.node.settings.join_attempt_timeout:
+            problem = None
+        elif problem != self.feed.conditions.founding_problem:
+            self._lifecycle.no_founder(problem)
+        self.feed.conditions.founding_problem = problem
+
+    def _check_loopback(self, size: int) -> None:
+        # other members have admitted it, so they do reach it, perhaps through a proxy
+        if (problem := self.driver.loopback_problem) is not None and size <= 1:
+            self.feed.conditions.problems["loopback"] = problem
+        else:
+            self.feed.conditions.problems.pop("loopback", None)
+
+    def _check_lag(self) -> None:
+        if (lag := ceil(self.node.witness_lag)) <= self._lag:
+            return
+        self._lag = lag
+        remedy = (
+            f"give discovery.witness() a wait of five times the name cache's lifetime, at least "
+            f"{wait_for_lag(lag, self.node.settings):.0f} s, or use discovery.kubernetes()"
+        )
+        log.report(
+            logging.WARNING,
+            "the witness lags behind",
+            local=str(self.driver.transport.me),
+            seconds=lag,
+            remedy=remedy,
+        )
+        self.feed.conditions.problems["lag"] = (
+            f"the witness has lagged by {lag} s, so work can have two owners: {remedy}"
+        )
+
+    def _check_replicas(self) -> None:
+        """Name the listed replicas that are harmless now, but would stop the work after an outage."""
+        silent = self.node.find_silent_replicas(clock()) if self.lease.is_wanted else []
+        self._silent_checks = self._silent_checks + 1 if silent else 0
+        if not silent:
+            self.feed.conditions.problems.pop("silent", None)
+            return
+        self.feed.conditions.problems["silent"] = reason = (
+            f"the witness lists {causes.list_some(silent)}, where nothing answers or refuses connections, so"
+            " exclusive work may not resume after an outage; list only the members, by narrower labels or by"
+            " the name of their port"
+        )
+        if self._silent_checks == SILENT_CHECKS:
+            me = str(self.driver.transport.me)
+            log.report(logging.WARNING, "a listed replica does not answer", local=me, reason=reason)
+
+    def _compare_health_checks(self) -> None:
+        differing = self.node.health_check_differs
+        if differing and not self._has_reported_checks:
+            self._has_reported_checks = True
+            self._lifecycle.health_checks_differ(differing, has_one=self.options.checks)
+        self.feed.conditions.health_check_differs = differing
+
+    def _check_join(self) -> None:
+        if (
+            not self.feed.conditions.confirmed
+        ):  # it has resumed from a state file, and no majority has answered
+            self._lifecycle.still_without_quorum(self._explain_lost_quorum())
+        elif not self.feed.journal.evictions and (problem := self.join_problem()) is not None:
+            self.feed.conditions.delay = problem
+            may_lag = self.options.witness_wait is not None and re.match(_NO_SEED, problem)
+            if not (may_lag or re.match(_IN_PROGRESS, problem)):  # the node warns after `join_warning`
+                self._lifecycle.still_joining(JOIN_PATIENCE, problem)
+
+    def check_peers(self) -> None:
+        """Update the members that cannot be reached."""
+        limit = UNREACHABLE_AFTER * self._interval
+        if outages := self._find_outages():
+            self._last_outages = clock(), outages
+        found = {at: it for at, it in outages.items() if it.last - it.first >= limit}
+        if found or self.unreachable:
+            self._set_unreachable(found)
+        self._check_tls()
+
+    def _check_tls(self) -> None:
+        transport = self.driver.transport
+        peers = [one for one in transport.outages.mismatches().items() if not self.node.is_unrelated(one[0])]
+        found = {peer: one.reason for peer, one in sorted(peers)[:NAMED]}
+        if self.feed.view is not None:  # a joiner names the cause in its own warning, and in its JoinError
+            for peer in sorted(found.keys() - self._logged_mismatches):
+                self._lifecycle.tls_differs(peer, found[peer])
+            self._logged_mismatches = set(found)
+        self.mismatches, warnings = found, [f"{peer}: {reason}" for peer, reason in found.items()]
+        if (credentials := transport.credentials) is not None:
+            warnings += filter(None, [credentials.rejection, *credentials.doubts])
+        self.feed.conditions.tls_warnings = tuple(warnings)
+
+    def _set_unreachable(self, found: dict[Endpoint, Outage]) -> None:
+        before, self.unreachable = self.unreachable, dict(sorted(found.items())[:NAMED])
+        self.feed.conditions.unreachable = tuple(self.unreachable)
+        new = {at: outage.reason for at, outage in self.unreachable.items() if at not in before}
+        self._lifecycle.reachability_changed(new, [at for at in before if at not in found])
+
+    def _find_outages(self) -> dict[Endpoint, Outage]:
+        view = self.feed.view
+        outages = self.driver.transport.outages.current()
+        return {at: outage for at, outage in outages.items() if view is not None and at in view}
+
+    def _check_work(self) -> None:
+        was_warming_up, self.lease.is_warming_up = self.lease.is_warming_up, False
+        if self.lease.is_wanted and self.feed.status.state is MemberState.HEALTHY:
+            self._could_work_since = min(self._could_work_since, clock())
+            obstacle = self._find_obstacle()
+        else:  # the state says why the member is not ready
+            self._could_work_since, obstacle = inf, None
+        is_overdue = was_warming_up and not self.lease.is_warming_up
+        # an outranked cluster has a line of its own in the log
+        if (self._is_news(obstacle) or is_overdue) and self.feed.conditions.outranked.rival is None:
+            self._logged_obstacle = obstacle
+            self._lifecycle.work_blocked(obstacle, is_expected=self.lease.is_warming_up)
+        self.feed.conditions.blocked = obstacle
+
+    def _is_news(self, obstacle: str | None) -> bool:
+        """Return whether work has just stopped or resumed, or another cause has lasted for two checks."""
+        if obstacle is None or self.feed.conditions.blocked is None:
+            return obstacle != self.feed.conditions.blocked
+        return obstacle == self.feed.conditions.blocked != self._logged_obstacle
+
+    def _find_obstacle(self) -> str | None:
+        """Return why a healthy member's exclusive work or locks cannot be served, or None."""
+        if self.feed.conditions.outranked.rival is not None:
+            self._could_work_since = clock()
+            return str(self.feed.conditions.outranked)
+        now, view = clock(), self.feed.view
+        if (obstacle := self.node.work_obstacle(now)) is not None:
+            self._could_work_since = now
+            is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
+            self.lease.is_warming_up = is_young and not self._was_cleared
+            failures = list(filter(is_lookup_error, self.driver.seed_errors()))[: causes.NAMED]
+            return "; ".join([f"no exclusive work runs here, because {obstacle}", *failures])
+        self._was_cleared = True
+        since = max(self._could_work_since, self.driver.stalls.pause.ended_at)
+        limit = BLOCKED_AFTER * self.lease.durations.longest
+        if now - max(since, self._renewed_at) > limit:
+            return (
+                f"no exclusive work runs here, because the voters have granted no lease for over {limit:g} s"
+            )
+        for block in lock_blocks(self.lease.work):
+            unheard = sorted(peer for peer in block.list_unheard() if peer in self.unreachable)
+            if unheard and view is not None and find_grantor(view, block.name) == self.driver.transport.me:
+                return f"no member gets a lock: this new grantor must first reach {causes.list_some(unheard)}"
+            if view is not None and now - max(since, block.polled_at) > limit:
+                grantor = find_grantor(view, block.name) or "which is not chosen yet"
+                return (
+                    f"no lock is granted here: the grantor, {grantor}, has not contacted this member for"
+                    f" over {limit:g} s"
+                )
+        return None
+
+    def _explain_lost_quorum(self) -> str:
+        view, outages, newest = (
+            self.feed.view,
+            self.driver.transport.outages.current(),
+            self.node.configuration,
+        )
+        has_founded = view is not None and newest is not None and str(newest.cluster_id) != view.cluster_id
+        if has_founded or self.node.founding_problem is not None:
+            return causes.ENDED
+        voters = [*(voter.endpoint for voter in (view.voters if view else ())), *self.feed.conditions.seats]
+        failed = {voter: outages[voter].reason for voter in voters if voter in outages}
+        disk = self.driver.stalls.disk.explain(PAUSE_KEPT * self._interval)
+        if disk is not None and 2 * len(failed) < len(voters):
+            return disk
+        return causes.explain_lost_quorum(failed, len(voters), durable=self._has_durable_voters())
+
+    def _has_durable_voters(self) -> bool:
+        return (view := self.feed.view) is not None and any(map(is_durable, view.voters))
+
+    def _explain_eviction(self) -> str:
+        stalls, kept, pause = self.driver.stalls, PAUSE_KEPT * self._interval, PAUSE * self._interval
+        verdict = main_reason(self.feed.journal.reports_about(self._node_id)) if self._node_id else None
+        seen, earlier = self._last_outages  # the news of an eviction comes when the network works again
+        outages = (earlier if clock() - seen < kept else {}) | self._find_outages()
+        view = self.feed.view
+        failed = {at: outage.reason for at, outage in outages.items() if view is not None and at in view}
+        delays = stalls.explain_crowding(kept, pause) or stalls.disk.explain(kept)
+        return (
+            stalls.explain_stall(kept, pause)
+            or (delays if verdict == "starved" else None)
+            or causes.explain_verdict(verdict)
+            or causes.explain_outage(failed)
+            or delays
+            or causes.explain_silence(self.driver.transport.me)
+        )
+
+    def explain_lapse(self) -> str:
+        """Return the likely reason why the lease was not renewed in time. Thread-safe."""
+        stalls, lease = self.driver.stalls, self.lease.durations.held
+        seen, outages = self._last_outages
+        failed = {at: outage.reason for at, outage in outages.items() if clock() - seen < lease}
+        view, durable = self.feed.view, self._has_durable_voters()
+        if durable and view and 2 * sum(one.endpoint in failed for one in view.voters) < len(view.voters):
+            failed = {}  # a failed member has only caused the view that the voters are writing
+        return (
+            stalls.explain_stall(2 * lease, lease / 2)
+            or stalls.disk.explain(lease)
+            or causes.explain_outage(failed)
+            or stalls.explain_crowding(lease, lease / 4)
+            or (causes.NO_DURABLE_MAJORITY if durable else causes.NO_MAJORITY)
+        )

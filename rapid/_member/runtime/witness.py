@@ -1,0 +1,215 @@
+"""Asks a witness for its list of replicas, again and again."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from math import inf
+from typing import NoReturn
+
+from rapid._member.runtime.listed_names import ListedNames
+from rapid._member.runtime.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, SeedProvider
+from rapid._member.runtime.services.clock import clock
+from rapid.errors import SettingsError
+from rapid.overlay.member import Endpoint
+from rapid.protocol.lease.drift import at_most
+from rapid.protocol.recovery.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, VALIDITY, wait_unit
+from rapid.protocol.recovery.siblings import SEARCH_VALIDITY, Sibling, SiblingSearch
+from rapid.protocol.recovery.witness import NO_DETAILS, Details
+from rapid.settings import Settings
+
+WITNESS = "the witness"
+RETRY_PAUSES = (0.05, 0.1, 0.1)
+"""The pauses before a look-up that has failed at once is repeated, as fractions of the interval."""
+NAMED = 5
+"""The most addresses that an error names."""
+PATIENCE = 2 / 7
+"""The fraction of the wait that a look-up may take. A later answer would break the series anyway."""
+SHORTEST_PAUSE = 1.0
+"""Seconds between the look-ups of a process that joins, or whose listing is about to lapse."""
+LONGEST_PAUSE = 10.0
+"""The most seconds between two look-ups at a :class:`Platform`. They are lost from an outage's allowance."""
+SEARCH = f"{PROVIDER}'s search for other releases"
+
+OnList = Callable[[Sequence[Endpoint], float, Details], bool]
+"""Takes an answer and the beginning of its look-up. Returns whether the witness blocks the member's work."""
+
+
+class Platform(ABC):
+    """A provider that knows more than addresses. Its methods raise OSError."""
+
+    risk: str | None = None
+    """Why the list may omit the replicas of another release."""
+    searches: bool = True
+    """Whether to call :meth:`find_siblings`."""
+
+    @abstractmethod
+    async def __call__(self) -> list[Endpoint]:
+        """Return the listed addresses."""
+
+    @abstractmethod
+    async def describe(self, me: Endpoint, seconds: float) -> tuple[list[Endpoint], Details]:
+        """Return the listed addresses, and the details for the replica at ``me``."""
+
+    @abstractmethod
+    async def find_siblings(self, me: Endpoint, seconds: float) -> list[Sibling]:
+        """Return the unlisted addresses at which the service of ``me`` may run."""
+
+
+def find_platform(seeds: object) -> Platform | None:
+    while isinstance(seeds, Witnessing | CurrentProvider):
+        seeds = seeds.provide
+    return seeds if isinstance(seeds, Platform) else None
+
+
+def find_risk(seeds: object) -> str | None:
+    """Return why these seeds may omit the replicas of another release, or None."""
+    return None if (platform := find_platform(seeds)) is None else platform.risk
+
+
+@dataclass(frozen=True)
+class Witnessing:
+    """A provider that lists all replicas; see :func:`rapid.discovery.witness`."""
+
+    provide: SeedProvider
+    wait: float | None = None
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        return await self.provide()
+
+    @property
+    def is_current(self) -> bool:
+        return isinstance(self.provide, CurrentProvider)
+
+    def choose_wait(self, settings: Settings) -> float:
+        """Return the seconds for which a voter must be unlisted. Raises :class:`SettingsError`."""
+        unit = wait_unit(settings)
+        if self.wait is None:
+            return DEFAULT_WAIT * unit
+        if self.wait < SHORTEST_WAIT * unit:
+            raise SettingsError(
+                "wait",
+                f"{self.wait:g} s is too short for an unlisted member to end its lease; with these settings "
+                f"give at least {SHORTEST_WAIT * unit:g} s",
+            )
+        return self.wait
+
+
+class WitnessedDiscovery(Discovery):
+    """Gives the node every answer of a witness, and as seeds the last one that had this member.
+
+    So a process joins only once it is listed, and never gets work that it may not do.
+    """
+
+    def __init__(self, witness: Witnessing, wait: float, timeout: float, stats: Counter[str]) -> None:
+        self._platform = find_platform(witness)
+        super().__init__(witness.provide if self._platform is None else self._describe, timeout, stats)
+        self._shortest_timeout = timeout
+        self._lapses_at = -inf
+        # unlike a provider, a name cannot be asked again while its look-up hangs
+        self._names = ListedNames(max(timeout, PATIENCE * wait), self.look_up)
+        self._wait = wait
+        self._interval = min(wait / LOOKUPS, inf if self._platform is None else LONGEST_PAUSE)
+        self._details = NO_DETAILS
+        self._search = SiblingSearch(-inf, ()) if self._platform and self._platform.searches else None
+        self._searching: asyncio.Task[None] | None = None
+        self._search_error: str | None = None
+        self._me: Endpoint
+        self._listed: list[Endpoint] = []
+        self._problem: str | None = None
+        self._has_answered = asyncio.Event()
+        self._asking: asyncio.Task[NoReturn] | None = None
+
+    def start(self, me: Endpoint, on_list: OnList, has_joined: Callable[[], bool]) -> None:
+        """Call ``on_list`` after each look-up, until :meth:`close`."""
+        self._me = me
+        self._asking = asyncio.get_running_loop().create_task(self._keep_asking(on_list, has_joined))
+
+    async def addresses(self, me: Endpoint, reuse: Reuse | None = None) -> list[Endpoint]:
+        await self._has_answered.wait()
+        return self._listed
+
+    def seed_errors(self) -> dict[str, str]:
+        problems = {WITNESS: self._problem, SEARCH: self._search_error}
+        return super().seed_errors() | {what: why for what, why in problems.items() if why is not None}
+
+    def close(self) -> None:
+        for task in filter(None, (self._asking, self._searching)):
+            task.cancel()
+        self._names.close()
+        super().close()
+
+    async def _keep_asking(self, on_list: OnList, has_joined: Callable[[], bool]) -> NoReturn:
+        me, started_at, resumed_at = self._me, clock(), -inf
+        found: list[Endpoint] = []
+        while True:
+            # each failure restarts the wait of a census, but an outage must not multiply the requests
+            asked_at, pauses = clock(), RETRY_PAUSES if found else ()
+            found = await self._look_up(me)
+            for pause in pauses:
+                if found or clock() > asked_at + self._interval / 3:
+                    break
+                await asyncio.sleep(pause * self._interval)
+                found = await self._look_up(me)
+            self._problem = None
+            if me in found:
+                if self._listed and clock() >= self._lapses_at:
+                    resumed_at = asked_at
+                self._listed, self._lapses_at = found, asked_at + at_most(VALIDITY * self._wait)
+            elif found:
+                some = ", ".join(map(str, found[:NAMED])) + ", ..." * (len(found) > NAMED)
+                self._problem = f"it lists {some}, but not this member's address {me}"
+            is_blocked = on_list(found, asked_at, self._details._replace(search=self._search))
+            self._has_answered.set()
+            if is_blocked and me in found and has_joined():
+                self._begin_search()
+            pause = inf
+            if not has_joined():  # a platform lists a replica some time after its start
+                pause = (asked_at - started_at) / 10
+            elif asked_at < self._lapses_at:  # an outage may end in the last moment
+                pause = (self._lapses_at - asked_at) / 2
+            if is_blocked and self._search is not None:  # the search after a lapse takes a few rounds
+                pause = min(pause, (asked_at - resumed_at) / 4)
+            await asyncio.sleep(asked_at + min(max(pause, SHORTEST_PAUSE), self._interval) - clock())
+
+    def _choose_timeout(self) -> float:
+        """Return the seconds for a look-up. One that hangs must leave time for another before the lapse."""
+        left = self._lapses_at - clock()
+        return min(PATIENCE * self._wait, 2 * left / 3 if left > 0 else inf)
+
+    async def _describe(self) -> list[Endpoint]:
+        assert self._platform is not None, "only a platform has details"
+        found, self._details = await self._platform.describe(self._me, self._choose_timeout())
+        return found
+
+    def _begin_search(self) -> None:
+        """Search for siblings beside the look-ups, which a large namespace must not delay."""
+        if self._platform and self._platform.searches and (self._searching is None or self._searching.done()):
+            self._searching = asyncio.get_running_loop().create_task(self._search_once(self._platform))
+
+    async def _search_once(self, platform: Platform) -> None:
+        began = clock()
+        try:
+            found = await platform.find_siblings(self._me, PATIENCE * self._wait)
+            self._search, self._search_error = SiblingSearch(began, found), None
+        except Exception as error:
+            self._stats[FAILED] += 1
+            self._search_error = f"{type(error).__name__}: {error}"
+            return
+        await asyncio.sleep(began + SEARCH_VALIDITY * self._wait / 2 - clock())
+
+    async def _look_up(self, me: Endpoint) -> list[Endpoint]:
+        """Return the listed addresses, or none if the look-up fails."""
+        self._details, self._timeout = NO_DETAILS, max(self._shortest_timeout, self._choose_timeout())
+        entries = await self._ask()
+        if PROVIDER in self._errors:
+            return []
+        found = await self._names.expand(entries, me)
+        errors = {str(name): why for name, why in self._names.errors.items()}
+        for name, why in errors.items():
+            self._report(name, why)
+        self._errors = errors
+        return found

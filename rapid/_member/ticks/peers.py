@@ -1,0 +1,124 @@
+"""What members ask each other about their schedules: the time, and which job each of them has."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from logging import WARNING
+from math import inf
+from statistics import median_low
+from typing import TYPE_CHECKING, NamedTuple
+
+from rapid._base.log import log
+from rapid._member.runtime.services.clock import clock
+from rapid._member.runtime.services.survey import AT_ONCE
+from rapid._member.ticks.rules import SECOND
+from rapid.errors import CallError
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.services.calls import Calls
+    from rapid.overlay.member import Endpoint
+
+SERVICE = "schedules"
+CLOCK_TOLERANCE = 5 * SECOND
+"""By how much a clock may differ from a record or from other clocks before it counts as wrong."""
+CLOCK_PEERS = 4
+"""How many members an owner asks for the time."""
+CLOCK_INTERVAL = 30.0
+"""Seconds after which it asks again."""
+
+
+class Entered(NamedTuple):
+    """A schedule on one member."""
+
+    job: str
+    rule: str
+    is_candidate: bool
+    """Whether the member may own it: it is eligible, and has not left the name to another job."""
+    owns: bool
+    running: int | None
+    """The tick whose job runs."""
+    hung: bool
+
+
+class Answer(NamedTuple):
+    now: int
+    schedules: dict[str, Entered]
+
+
+def serve(calls: Calls, answer: Callable[[list[str] | None], Answer]) -> None:
+    """Answer for the named schedules, or for all. On the library's loop, a blocked application does too."""
+
+    async def handle(sender: Endpoint, payload: bytes) -> bytes:
+        now, found = answer(json.loads(payload)["names"])
+        return json.dumps({"now": now, "schedules": {name: found[name]._asdict() for name in found}}).encode()
+
+    calls.serve(SERVICE, handle)
+
+
+async def ask(
+    calls: Calls, members: Iterable[Endpoint], names: list[str] | None, seconds: float
+) -> dict[Endpoint, Answer]:
+    """Return the answers that arrive in time. Members of 0.2.0 give none."""
+    found: dict[Endpoint, Answer] = {}
+    waiting, deadline = list(members), clock() + seconds
+    request = json.dumps({"names": names}).encode()
+
+    async def ask_in_turn() -> None:
+        while waiting:
+            endpoint = waiting.pop(0)
+            with suppress(CallError, ValueError, TypeError, KeyError, AttributeError):
+                raw = json.loads(await calls.request(endpoint, SERVICE, request, deadline - clock()))
+                rows = raw["schedules"].items()
+                entered = {name: Entered(*(row[field] for field in Entered._fields)) for name, row in rows}
+                found[endpoint] = Answer(int(raw["now"]), entered)
+
+    await asyncio.gather(*(ask_in_turn() for _ in range(min(AT_ONCE, len(waiting)))))
+    return found
+
+
+class CheckedClock:
+    """A member's wall clock, replaced by that of its peers while most of them contradict it."""
+
+    def __init__(self, read: Callable[[], int]) -> None:
+        self._read = read
+        self.offset = 0
+        """The microseconds by which this member's clock is corrected."""
+        self._checked_at = -inf
+        self._origin = 0.0
+        """The wall clock's lead over the monotonic one at the last check. It changes when a clock is set."""
+        self._is_checking = False
+
+    async def read(self, calls: Calls, find_peers: Callable[[], Sequence[Endpoint]], seconds: float) -> int:
+        """Return the time, after asking the peers if that is due."""
+        while True:
+            now, at = self._read(), clock()
+            origin = now - at * SECOND
+            if self._is_checking:
+                await asyncio.sleep(seconds / 20)  # the schedules of a member may run on different loops
+            elif at < self._checked_at + CLOCK_INTERVAL and abs(origin - self._origin) < CLOCK_TOLERANCE:
+                return now + self.offset
+            else:
+                self._is_checking = True
+                try:
+                    answers = await ask(calls, find_peers()[:CLOCK_PEERS], [], seconds)
+                finally:
+                    self._is_checking = False
+                # a suspension during the question would look like a wrong clock
+                if (clock() - at) * SECOND < max(CLOCK_TOLERANCE / 2, 2 * seconds * SECOND):
+                    self._follow([answer.now - now for answer in answers.values()], slack=clock() - at)
+                    self._checked_at, self._origin = at, origin
+
+    def _follow(self, offsets: list[int], slack: float) -> None:
+        limit = CLOCK_TOLERANCE + slack * SECOND
+        sides = [one for one in offsets if one > limit], [one for one in offsets if one < -limit]
+        offset = next((median_low(side) for side in sides if 2 * len(side) > len(offsets) + 1), 0)
+        if abs(offset - self.offset) > CLOCK_TOLERANCE and offset:
+            log.report(
+                WARNING,
+                "this member's clock is wrong, and schedules follow its peers",
+                seconds=offset // SECOND,
+            )
+        self.offset = offset

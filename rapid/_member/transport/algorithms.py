@@ -1,0 +1,115 @@
+"""Finds keys, signatures and extensions in a chain that OpenSSL accepts and gRPC's BoringSSL does not."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from rapid._member.transport.der import Certificate, children, read_certificate, split
+
+# Algorithms are identified by the contents of their DER-encoded AlgorithmIdentifier, in hex.
+_RSA = "06092a864886f70d0101"
+_ECDSA = "06082a8648ce3d0403"
+_CURVE = "06072a8648ce3d0201"
+_SHA2 = "06096086480165030402"
+
+KEYS = {
+    _RSA + "01": "RSA",
+    _CURVE + "06082a8648ce3d030107": "P-256",
+    _CURVE + "06052b81040022": "P-384",
+    _CURVE + "06052b81040023": "P-521",
+    _CURVE + "06052b81040021": "P-224",
+    "06032b6570": "Ed25519",
+    "06032b6571": "Ed448",
+    _RSA + "0a": "RSA-PSS",
+    _CURVE + "06052b8104000a": "secp256k1",
+    _CURVE + "06092b24030302080101": "brainpool",
+    "06072a8648ce380401": "DSA",
+}
+"""The names of key types, by the beginning of their identifier."""
+MEMBER_KEYS = ("RSA", "P-256", "P-384")
+"""The key types with which gRPC completes a handshake."""
+AUTHORITY_KEYS = (*MEMBER_KEYS, "P-521", "P-224", "Ed25519")
+"""The key types whose signatures gRPC verifies."""
+
+_SIGNATURES = (
+    *(_RSA + digest for digest in ("05", "0b", "0c", "0d", "0e")),  # SHA-1 and SHA-2
+    *(_ECDSA + digest for digest in ("01", "02", "03", "04")),  # SHA-2
+    "06072a8648ce3d0401",  # ECDSA with SHA-1
+    "06032b6570",  # Ed25519
+)
+_PSS_SALTS = {_SHA2 + "01": 32, _SHA2 + "02": 48, _SHA2 + "03": 64}
+"""gRPC accepts PSS padding only with a salt as long as the digest."""
+
+_KEY_USAGE, _ALTERNATIVE_NAMES, _NAME_CONSTRAINTS = "551d0f", "551d11", "551d1e"
+_NEVER_CRITICAL = {"551d1f": "CRL distribution points", "2b0601050507300105": "OCSP no check"}
+_IP_ADDRESS = 0x87
+"""The tag of an address among names."""
+_DIGITAL_SIGNATURE = b"\x80"
+"""The first bit of a key usage."""
+
+
+def find_unsupported(chain: Sequence[bytes]) -> tuple[str, str] | None:
+    """Return the field of :class:`rapid.TLS` to blame and the problem, or None when gRPC accepts the chain.
+
+    ``chain`` has the certificates in DER, from the member's to the trusted one, as OpenSSL verified them.
+    """
+    if (key := _key_type(chain[0])) not in MEMBER_KEYS:
+        return (
+            "certificate",
+            f"has a kind of key that gRPC does not accept ({key}); use one of {', '.join(MEMBER_KEYS)}",
+        )
+    for certificate, issuer in pairwise(chain):
+        if (key := _key_type(issuer)) not in AUTHORITY_KEYS:
+            return "ca" if issuer is chain[-1] else "certificate", (
+                f"has an authority with a kind of key that gRPC does not accept ({key}); use one of"
+                f" {', '.join(AUTHORITY_KEYS)}"
+            )
+        if not _is_verifiable(certificate):
+            return "certificate", (
+                "has a signature that gRPC cannot verify; sign with SHA-256, SHA-384 or SHA-512, "
+                "and give PSS padding a salt as long as the digest"
+            )
+    return _find_unsupported_extension([read_certificate(one) for one in chain])
+
+
+def _find_unsupported_extension(chain: Sequence[Certificate]) -> tuple[str, str] | None:
+    usage = chain[0].extensions.get(_KEY_USAGE)
+    if usage and chain[0].key.hex()[4:].startswith(_CURVE) and usage.content[1:2] < _DIGITAL_SIGNATURE:
+        return "certificate", "lacks the key usage digitalSignature, which gRPC requires; issue it with that"
+    has_address = False
+    for link in chain:
+        field = "ca" if link is chain[-1] else "certificate"
+        # gRPC does not examine the trusted authority for these
+        for name, title in _NEVER_CRITICAL.items() if field == "certificate" else ():
+            if name in link.extensions and link.extensions[name].is_critical:
+                return field, f"has a critical extension that gRPC rejects ({title}); make it non-critical"
+        subtrees = (one for kind in children(_content(link, _NAME_CONSTRAINTS)) for one in children(kind))
+        if has_address and any(subtree[0] == _IP_ADDRESS for subtree in subtrees):
+            return field, (
+                "has an authority with name constraints on IP addresses, which gRPC cannot verify; use an"
+                " authority without them, or issue the members' certificates for DNS names only"
+            )
+        has_address |= any(tag == _IP_ADDRESS for tag, _ in split(_content(link, _ALTERNATIVE_NAMES)))
+    return None
+
+
+def _content(certificate: Certificate, extension: str) -> bytes:
+    return certificate.extensions[extension].content if extension in certificate.extensions else b""
+
+
+def _key_type(certificate: bytes) -> str:
+    algorithm = children(read_certificate(certificate).key)[0].hex()
+    return next((name for prefix, name in KEYS.items() if algorithm.startswith(prefix)), "unknown")
+
+
+def _is_verifiable(certificate: bytes) -> bool:
+    algorithm = children(children(certificate)[0])[1]
+    if not algorithm.hex().startswith(_RSA + "0a"):
+        return algorithm.hex().startswith(_SIGNATURES)
+    parameters = children(algorithm)[1].hex()
+    # the digest is named twice: for the message, and for the mask
+    return any(
+        parameters.count(digest) == 2 and parameters.endswith(f"a2030201{salt:02x}")
+        for digest, salt in _PSS_SALTS.items()
+    )

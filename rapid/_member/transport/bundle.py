@@ -1,0 +1,82 @@
+"""Chooses among authorities of one name, which a renewal leaves in a bundle.
+
+OpenSSL prefers the copy that is valid now. gRPC tries only one, the first or the last depending on its
+release, so it must never see the others.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode
+from collections import defaultdict
+from contextlib import suppress
+from itertools import combinations
+from math import inf
+
+from rapid._member.transport.der import Certificate, read_certificate
+
+_PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)-----END CERTIFICATE-----")
+_KEY_IDENTIFIER = "551d0e"
+
+
+class Bundle:
+    """The authorities in the files ``ca`` and ``certificate``, at the Unix time ``now``."""
+
+    def __init__(self, ca: bytes, certificate: bytes, now: float) -> None:
+        own, self._now = _read_all(certificate), now
+        self._trusted = _read_all(ca)
+        self._member = own.pop(next(iter(own))) if own else None
+        self._authorities = self._trusted | own
+        self._by_name: dict[bytes, list[Certificate]] = defaultdict(list)
+        for authority in self._authorities.values():
+            self._by_name[authority.subject].append(authority)
+
+    def drop_outdated(self, pem: bytes) -> bytes:
+        """Return a file without the authorities that are not valid now, but have a namesake that is."""
+        for text, authority in self._authorities.items():
+            has_successor = any(map(self._is_current, self._by_name[authority.subject]))
+            if has_successor and not self._is_current(authority) and authority != self._member:
+                pem = pem.replace(text, b"")
+        return pem
+
+    @property
+    def changes_at(self) -> float:
+        """The next time at which :meth:`drop_outdated` may give another result."""
+        copies = (one for named in self._by_name.values() if len(named) > 1 for one in named)
+        return min((at for one in copies for at in (one.start, one.end) if at > self._now), default=inf)
+
+    @property
+    def blames_authority(self) -> bool:
+        """Whether a wrong date in the chain must be an authority's."""
+        return self._member is not None and self._is_current(self._member)
+
+    @property
+    def is_ambiguous(self) -> bool:
+        """Whether two trusted authorities differ only by their keys, for all that gRPC compares."""
+        return any(
+            one.subject == other.subject
+            and one.key != other.key
+            and not (_KEY_IDENTIFIER in one.extensions and _KEY_IDENTIFIER in other.extensions)
+            for one, other in combinations(filter(self._is_current, self._trusted.values()), 2)
+        )
+
+    def find_end(self, authority: Certificate) -> float:
+        """Return the time until which this trusted authority, or a renewed copy of it, is valid."""
+        copies = (
+            one
+            for one in self._trusted.values()
+            if (one.subject, one.key) == (authority.subject, authority.key)
+        )
+        return max([authority.end, *(one.end for one in copies if one.start <= authority.end)])
+
+    def _is_current(self, certificate: Certificate) -> bool:
+        return certificate.start <= self._now < certificate.end
+
+
+def _read_all(pem: bytes) -> dict[bytes, Certificate]:
+    """Return the certificates by their text. Malformed ones are left for OpenSSL to report."""
+    found = {}
+    for match in _PEM.finditer(pem):
+        with suppress(ValueError, IndexError):
+            found[match[0]] = read_certificate(b64decode(match[1]))
+    return found

@@ -1,0 +1,166 @@
+"""Remembers the peers to which no connection opens, and the joiners that this member turns away."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from rapid._base.log import log
+from rapid._member.transport.handshake import CLOSED, is_tls_mismatch
+from rapid.overlay.bounded import BoundedDict
+from rapid.overlay.member import Endpoint
+from rapid.protocol.admission.joiner_probes import REASONS
+from rapid.protocol.messages import JoinerUnreachable, JoinReply, JoinStatus, Message
+
+STOPPED = "it was stopped in good order"
+"""The details of the status with which a durable member ends its peers' streams. The peers compare them."""
+PEERS_LIMIT = 1024
+"""The most peers whose failures are remembered."""
+FORGET_AFTER = 30.0
+"""Seconds after which a failure says nothing about the present. The slowest attempt takes 20."""
+JOINERS_LIMIT = 64
+"""The most refused joiners that are remembered. Anyone who reaches the port can ask to join."""
+JOINERS_KEPT = 600.0
+"""Seconds for which a refusal is remembered. Platforms restart a failing process within five minutes."""
+LOG_PERIOD, LOG_LINES = 60.0, 10
+"""In each period, so many refused joiners are logged, each once."""
+_PLAIN = {
+    "keepalive": "timed out",
+    "ping timeout": "timed out",
+    "timed out": "timed out",
+    "no route": "no route to host",
+    "is unreachable": "no route to host",
+    "reset by peer": "connection reset",
+}
+"""Short reasons for gRPC's texts, which differ between its versions and name its internals."""
+
+
+def simplify(reason: str) -> str:
+    """Return a short reason for a failed connection, or the given one if none fits."""
+    text = reason.lower()
+    return (
+        reason if "tls" in text else next((plain for sign, plain in _PLAIN.items() if sign in text), reason)
+    )
+
+
+class Outage(NamedTuple):
+    """Connections to a peer have failed from ``first`` to ``last``, and none has opened in between."""
+
+    first: float
+    last: float
+    reason: str
+
+
+class Outages:
+    """Follows the connections of the protocol and of calls. Only for the library's thread."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._outages = BoundedDict[Endpoint, Outage](PEERS_LIMIT)
+        self._mismatches = BoundedDict[Endpoint, Outage](PEERS_LIMIT)
+        self._stops = BoundedDict[Endpoint, float](PEERS_LIMIT)
+
+    def failed(self, peer: Endpoint, reason: str) -> None:
+        """Record that a connection has broken, or has not opened."""
+        if peer not in self._outages:  # it has answered since its stop, so this is another process
+            self._stops.pop(peer, None)
+        self._extend(self._outages, peer, reason)
+        if reason == STOPPED:
+            self._stops[peer] = self._clock()
+        elif is_tls_mismatch(reason):
+            self._extend(self._mismatches, peer, reason)
+        elif reason in ("connection refused", CLOSED):
+            self._mismatches.pop(peer, None)
+
+    def reached(self, peer: Endpoint) -> None:
+        """Record that the peer has answered."""
+        self._outages.pop(peer, None)
+        self._mismatches.pop(peer, None)
+
+    def current(self) -> dict[Endpoint, Outage]:
+        """Return the peers whose last connection has failed a short time ago."""
+        return self._prune(self._outages)
+
+    def mismatches(self) -> dict[Endpoint, Outage]:
+        """Return the peers with which TLS has failed more than once. A single failure may be a restart."""
+        return {peer: one for peer, one in self._prune(self._mismatches).items() if one.last > one.first}
+
+    def take_stop(self, peer: Endpoint) -> bool:
+        """Return whether the peer has just announced a planned stop. Each one explains one removal."""
+        at = self._stops.pop(peer, None)
+        return at is not None and self._clock() - at < FORGET_AFTER
+
+    def _extend(self, outages: dict[Endpoint, Outage], peer: Endpoint, reason: str) -> None:
+        now, before = self._clock(), outages.get(peer)
+        goes_on = before is not None and now - before.last < FORGET_AFTER
+        outages[peer] = Outage(before.first if before and goes_on else now, now, simplify(reason))
+
+    def _prune(self, outages: dict[Endpoint, Outage]) -> dict[Endpoint, Outage]:
+        oldest = self._clock() - FORGET_AFTER
+        for peer in [peer for peer, outage in outages.items() if outage.last < oldest]:
+            del outages[peer]
+        return dict(outages)
+
+
+class Refusal(NamedTuple):
+    """The last refusal of a joiner."""
+
+    at: float
+    times: int
+    reason: str
+    observer: Endpoint | None
+    """The member that could not verify the joiner; None for a joiner that does not fit the cluster."""
+    source: str | None
+    """The IP address from which the joiner has connected to this member, if it has."""
+    first: float
+    """When the joiner was first refused."""
+
+
+class Refusals:
+    """Reads the refusals among the messages that a member sends. Only for the library's thread."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._refusals = BoundedDict[Endpoint, Refusal](JOINERS_LIMIT)
+        self._logged: set[Endpoint] = set()
+        self._period_ends = 0.0
+
+    def note(self, message: Message, to: Endpoint | None, source: Callable[[], str | None] | None) -> None:
+        """Record a message if it refuses a joiner. ``source`` returns the IP address of its connection."""
+        if type(message) is JoinerUnreachable:
+            self._add(message.sender, message.joiner, REASONS.get(message.reason, ""), message.sender, None)
+        elif type(message) is JoinReply and to is not None:
+            # the same status confirms that a joiner has given up
+            is_unverified = message.status is JoinStatus.UNREACHABLE and message.detail in REASONS.values()
+            if is_unverified or message.status is JoinStatus.INCOMPATIBLE:
+                observer = message.observers[0] if is_unverified and message.observers else None
+                self._add(message.sender, to, message.detail, observer, source() if source else None)
+
+    def admitted(self, joiner: Endpoint) -> None:
+        """Forget the refusals of a process that has joined after all."""
+        self._refusals.pop(joiner, None)
+
+    def recent(self) -> dict[Endpoint, Refusal]:
+        """Return the last refusal of each joiner, the oldest first."""
+        oldest = self._clock() - JOINERS_KEPT
+        return {joiner: refusal for joiner, refusal in self._refusals.items() if refusal.at > oldest}
+
+    def _add(
+        self, me: Endpoint, joiner: Endpoint, reason: str, observer: Endpoint | None, source: str | None
+    ) -> None:
+        now, before = self._clock(), self._refusals.get(joiner)
+        source = source or (before.source if before else None)
+        times, first = (before.times + 1, before.first) if before else (1, now)
+        self._refusals[joiner] = Refusal(now, times, reason, observer, source, first)
+        if now >= self._period_ends:
+            self._period_ends, self._logged = now + LOG_PERIOD, set()
+        if joiner not in self._logged and len(self._logged) < LOG_LINES:
+            self._logged.add(joiner)
+            log.warning(
+                "a joiner was refused",
+                local=str(me),
+                endpoint=str(joiner),
+                reason=reason,
+                observer=observer and str(observer),
+                source=source,
+            )

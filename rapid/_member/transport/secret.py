@@ -1,0 +1,237 @@
+"""Reads shared secrets, refuses weak ones, and derives certificates from them, in memory only.
+
+No error of this module quotes a secret, because errors end up in logs.
+"""
+
+from __future__ import annotations
+
+import codecs
+import hashlib
+import os
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from rapid._member.parsing import decode, trim, unquote
+from rapid._member.transport.secret_strength import MIN_LENGTH, find_doubt, find_weakness
+from rapid.errors import TLSError
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+VARIABLE = "RAPID_SECRET"
+FILE_VARIABLE = "RAPID_SECRET_FILE"
+SERVER_NAME = "rapid.internal"
+"""The name in every derived certificate. Whoever has the secret can issue any name, so none is a proof."""
+SECRETS_LIMIT = 8
+"""Each secret costs a key derivation, and a rotation needs two."""
+FILE_LIMIT = 1 << 16
+ADVICE = "create one with: openssl rand -hex 32"
+
+_WRAPPING = "\"'`[]\u201c\u201d\u2018\u2019"
+"""Quotation marks and list brackets, which ``docker --env-file`` and templates leave around a value."""
+_ENCODED = r"[\w+/=-]*"
+"""Hexadecimal digits or Base64."""
+
+
+def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
+    """Return the secrets in these values, in order. Raises :class:`TLSError` when one is weak or missing."""
+    secrets = [secret for value in values for secret in _split(field, value)]
+    for number, secret in enumerate(secrets, 1):
+        if weakness := find_weakness(secret):
+            which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
+            separators = " (commas, spaces and line breaks separate secrets)" * (len(secrets) > len(values))
+            raise TLSError(field, f"{which} is too weak{separators}: {weakness}; {ADVICE}")
+    secrets = list(dict.fromkeys(secrets))
+    if len(secrets) > SECRETS_LIMIT:
+        raise TLSError(
+            field, f"got {len(secrets)} secrets, but the limit is {SECRETS_LIMIT}; remove the old ones"
+        )
+    return secrets
+
+
+def list_doubts(secrets: Sequence[bytes], values: Sequence[object]) -> tuple[str, ...]:
+    """Return warnings about accepted secrets, and about the values that they were parsed from."""
+    if any(map(_is_misread_file, values)):
+        return (
+            "bytes read from a text file are used unchanged, so they give a different secret than the file"
+            " does; use TLS.from_secret_file() on all members",
+        )
+    doubts = []
+    for number, secret in enumerate(secrets, 1):
+        which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
+        if doubt := find_doubt(secret):
+            doubts.append(f"{which} looks like {doubt}; {ADVICE}")
+        elif secret.isascii() and b"," in secret[MIN_LENGTH:-MIN_LENGTH]:
+            doubts.append(f"{which} is read as one password with commas; separate two by a space")
+    return tuple(doubts)
+
+
+def read_secrets(field: str, path: str) -> list[bytes]:
+    """Return the secrets in a text file. Raises :class:`TLSError`."""
+    try:
+        with open(path, "rb") as file:
+            data = file.read(FILE_LIMIT + 1)
+    except (OSError, ValueError) as error:
+        reason = getattr(error, "strerror", None) or "not a valid path"
+        if _resembles_secret(path):
+            problem = f"cannot read the file ({reason}); give a path here, or the secret itself in {VARIABLE}"
+            raise TLSError(field, problem) from None
+        raise TLSError(field, f"cannot read {path}: {reason}") from None
+    if len(data) > FILE_LIMIT:
+        raise TLSError(field, f"{path} is larger than {FILE_LIMIT} bytes; expected one secret on each line")
+    try:
+        return parse_secrets(field, [decode(data, strict=False)])
+    except TLSError as error:
+        raise TLSError(field, f"{path}: {error.problem}") from None
+    except ValueError:
+        raise TLSError(field, f"{path}: the secret is not text; {ADVICE}") from None
+
+
+def _explain_cryptography(error: ImportError) -> str:
+    """Return the package's name, why its import has failed if it is installed, and the remedy."""
+    if isinstance(error, ModuleNotFoundError) and (error.name or "").partition(".")[0] == "cryptography":
+        return "the package 'cryptography'; pip install 'rapid-membership[tls]'"
+    return f"the package 'cryptography', which is installed but cannot be loaded ({error}); reinstall it"
+
+
+def derive_certificates(field: str, secrets: Sequence[bytes]) -> tuple[bytes, bytes, bytes]:
+    """Return, in PEM, an authority for each secret, a new certificate from the first one, and its key."""
+    try:
+        from cryptography.hazmat.primitives import serialization
+        from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+        from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+    except ImportError as error:
+        raise TLSError(field, f"a secret needs {_explain_cryptography(error)}") from error
+
+    # Members of all releases must derive the same authority: never change these parameters or its name.
+    # scrypt slows the guessing of a poor secret, which anyone who has seen a certificate can do offline.
+    seeds = [Scrypt(b"rapid-membership authority 1", 32, n=2**14, r=8, p=1).derive(each) for each in secrets]
+    authorities = [ed25519.Ed25519PrivateKey.from_private_bytes(seed) for seed in seeds]
+    # gRPC verifies signatures of Ed25519, but completes no handshake with such a key
+    key = ec.generate_private_key(ec.SECP256R1())
+    return (
+        b"".join(_issue(authority, None) for authority in authorities),
+        _issue(authorities[0], key.public_key()),
+        key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        ),
+    )
+
+
+def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) -> bytes:
+    """Return the certificate of a member's key, or that of the authority itself."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives.serialization import Encoding
+    from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+    # verifiers find an authority by its name, so those of two secrets need different ones
+    issuer = f"rapid {hashlib.sha256(authority.public_key().public_bytes_raw()).hexdigest()[:32]}"
+    builder = x509.CertificateBuilder(
+        issuer_name=x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, issuer)]),
+        subject_name=x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, SERVER_NAME if member else issuer)]),
+        public_key=member or authority.public_key(),
+        serial_number=x509.random_serial_number(),
+        # an expiry would protect nothing, since the secret issues new ones; and no clock has to be right
+        not_valid_before=datetime(1970, 1, 1, tzinfo=UTC),
+        not_valid_after=datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC),
+    ).add_extension(x509.BasicConstraints(ca=not member, path_length=None if member else 0), critical=True)
+    # strict verifiers require these three
+    usage = x509.KeyUsage(
+        digital_signature=bool(member),
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=not member,
+        crl_sign=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    builder = (
+        builder.add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(member or authority.public_key()), False)
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.public_key()), False)
+    )
+    if member:
+        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(SERVER_NAME)]), False)
+    return builder.sign(authority, None).public_bytes(Encoding.PEM)
+
+
+def _split(field: str, value: object) -> list[bytes]:
+    """Return the secrets in one value. Code, variables and files share this syntax, so that they agree."""
+    if isinstance(value, bytes | bytearray):
+        text = bytes(value).removeprefix(codecs.BOM_UTF8)
+        if not re.fullmatch(rb"[ -~\t\r\n]*", text):
+            return [bytes(value)]
+        value = text.decode()
+    if isinstance(value, os.PathLike):
+        raise TLSError(field, "got a path; use TLS.from_secret_file() for a file")
+    if not isinstance(value, str):
+        got = "None" if value is None else f"a value of type {type(value).__name__}"
+        raise TLSError(field, f"got {got}; expected the secret as str or bytes; {ADVICE}")
+    words = [word for line in trim(value).split("\n") for word in _split_line(line)]
+    if not words and len(tokens := trim(value).split()) == 1 and (password := _read_password(tokens[0])):
+        words = [password]
+    if not words:
+        comment = " (# begins a comment)" * ("#" in value)
+        raise TLSError(field, f"the secret is empty{comment}; {ADVICE}")
+    if any(word.upper().startswith(f"{VARIABLE}=") for word in words):
+        raise TLSError(field, f"expected only the secret, without '{VARIABLE}=' before it")
+    if not all(word.isascii() and word.isprintable() for word in words):
+        raise TLSError(field, f"the secret has characters other than printable ASCII; {ADVICE}")
+    return [word.encode() for word in words]
+
+
+def _split_line(line: str) -> list[str]:
+    words = []
+    for token in line.split():
+        listed, *comment = re.split(r"(?:^|,)#", token, maxsplit=1)
+        parts = [word for part in listed.split(",") if (word := trim(part).strip(_WRAPPING))]
+        # a text that is valid as a list stays one: running clusters have derived their keys from its parts
+        if not all(map(_is_strong, parts)) and (password := _read_password(token)):
+            words.append(password)
+            continue
+        words += parts
+        if comment:
+            break
+    return words
+
+
+def _read_password(token: str) -> str | None:
+    """Return a random password whose commas, quotation marks and ``#`` belong to it, or None."""
+    parts = [part.strip(_WRAPPING) for part in token.removeprefix("#").split(",")]
+    # a list with a weak entry, a secret that is commented out, or a short one in quotation marks
+    if (
+        any(re.fullmatch(_ENCODED, part) and _is_strong(part) for part in parts)
+        or re.fullmatch(r"[0-9a-f]*", "".join(parts))
+        or re.fullmatch(_ENCODED, unquote(token))
+    ):
+        return None
+    readings = (token.strip(f"{_WRAPPING},"), unquote(token), token)
+    return next((one for one in readings if _is_strong(one) and not find_doubt(one.encode())), None)
+
+
+def _is_strong(word: str) -> bool:
+    return word.isascii() and find_weakness(word.encode()) is None
+
+
+def _is_misread_file(value: object) -> bool:
+    """Return whether these are bytes that would give other secrets as the contents of a file."""
+    if not isinstance(value, bytes | bytearray):
+        return False
+    try:
+        return parse_secrets("", [decode(bytes(value), strict=False)]) != parse_secrets("", [value])
+    except (TLSError, ValueError):
+        return False
+
+
+def _resembles_secret(path: str) -> bool:
+    """Return whether a path that cannot be read may be a secret that was given in the wrong place."""
+    folder = os.path.dirname(path)
+    in_folder = folder != os.sep and os.path.isdir(folder)
+    return not in_folder and find_weakness(os.fsencode(path)) is None

@@ -1,0 +1,305 @@
+"""The certificates of members, from files or from a shared secret, and the names in them."""
+
+from __future__ import annotations
+
+import codecs
+import logging
+import os
+import time
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from math import inf
+from typing import Any, Literal, overload
+
+from rapid._base.arguments import is_misread_as_flag
+from rapid._base.log import log
+from rapid._member.parsing import unquote
+from rapid._member.transport import secret as shared
+from rapid._member.transport.bundle import Bundle
+from rapid.errors import WITHOUT_SSL, TLSError
+
+Fingerprint = tuple[int, ...] | None
+Name = str | IPv4Address | IPv6Address
+"""A subject alternative name. An address that is written as a DNS name does not count as one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TLS:
+    """Encryption and authentication between members: ``Cluster(..., tls=TLS.from_secret(secret))``.
+
+    The constructor takes PEM files instead of a secret. The certificate must name the host of the endpoint
+    that the others reach this member by, and be valid for a server and, with ``mutual``, for a client. The
+    files are checked whenever a connection is made, and read again when one has changed. New files that do
+    not fit together are logged and counted, and the last valid ones stay in use.
+
+    Raises:
+        TLSError: An option is not valid, or the files do not fit together. The error names the field.
+    """
+
+    ca: str | os.PathLike[str]
+    """The file of the authorities' certificates, one of which must have issued each peer's."""
+    certificate: str | os.PathLike[str]
+    """The file of this member's certificate, followed by any intermediate ones."""
+    key: str | os.PathLike[str]
+    """The file of its private key, not encrypted."""
+    mutual: bool = True
+    """Whether a peer that connects needs a certificate too. Without it, any process may join and send
+    alerts."""
+    verify_address: bool = False
+    """Whether a peer's certificate must name the host of the endpoint that the peer claims. Without it, one
+    member can send messages in the name of another."""
+    server_name: str | None = None
+    """The one name that every member's certificate has; it is checked in place of the host that was
+    dialled."""
+
+    @property
+    def uses_secret(self) -> bool:
+        """Whether the certificates are derived from a secret. The three paths name no files then."""
+        return isinstance(self, SecretTLS)
+
+    def __post_init__(self) -> None:
+        for field in ("ca", "certificate", "key"):
+            value = getattr(self, field)
+            if not isinstance(value, str | os.PathLike) or not os.fspath(value):
+                raise TLSError(field, f"{value!r} is not the path of a file")
+        for field in ("mutual", "verify_address"):
+            if is_misread_as_flag(value := getattr(self, field)):
+                raise TLSError(field, f"expected True or False, got {value!r}")
+        if self.verify_address and not self.mutual:
+            raise TLSError("verify_address", "needs mutual=True: without it peers show no certificate")
+        if self.server_name is not None:
+            if self.verify_address:
+                raise TLSError(
+                    "server_name",
+                    "a name that all certificates share cannot verify a member's address; remove"
+                    " verify_address",
+                )
+            if not self.server_name or isinstance(name_of(self.server_name), IPv4Address | IPv6Address):
+                raise TLSError("server_name", f"{self.server_name!r} is not a DNS name")
+        found = load(self)
+        if Bundle(found.ca, found.certificate, time.time()).is_ambiguous:
+            log.report(
+                logging.WARNING,
+                "two authorities have the same name",
+                path=os.fspath(self.ca),
+                reason="they have different keys and no key identifiers, so gRPC tries only one of them",
+                remedy="give the new authority another subject name",
+            )
+
+    @staticmethod
+    def from_secret(secret: str | bytes, *also_accepted: str | bytes) -> TLS:
+        """Return mutual TLS between all processes that know a secret. Needs the extra ``tls``.
+
+        The member derives an authority from ``secret``, and issues itself a certificate that never expires.
+        The keys stay in memory.
+
+        Args:
+            secret: At least 32 random characters or bytes, as from ``openssl rand -hex 32``. Text is read as
+                ``RAPID_SECRET`` is: spaces around it do not matter, and further secrets may follow a comma.
+            also_accepted: Other secrets that peers may use, during a rotation.
+
+        Raises:
+            TLSError: A secret is weak or empty, or the package ``cryptography`` is missing.
+        """
+        values = [secret, *also_accepted]
+        return _from_secrets("secret", shared.parse_secrets("secret", values), values=values)
+
+    @staticmethod
+    def from_secret_file(path: str | os.PathLike[str]) -> TLS:
+        """Return :meth:`from_secret` for a file with one secret on each line; the member uses the first.
+
+        The file is read again when it has changed, so a rotation needs no restart. If the new contents are
+        not valid, they are logged and counted, and the previous secrets stay in use.
+
+        Raises:
+            TLSError: The file cannot be read, or a secret is weak.
+        """
+        return _from_file("secret_file", path)
+
+    @overload
+    @staticmethod
+    def from_environment(*, required: Literal[True] = True) -> TLS: ...
+    @overload
+    @staticmethod
+    def from_environment(*, required: bool) -> TLS | None: ...
+    @staticmethod
+    def from_environment(*, required: bool = True) -> TLS | None:
+        """Return :meth:`from_secret` for ``RAPID_SECRET``, or for the file in ``RAPID_SECRET_FILE``.
+
+        Args:
+            required: Whether it is an error if neither variable is set. Otherwise the result is None then.
+
+        Raises:
+            TLSError: Both variables are set, or the secret is missing, empty or weak.
+        """
+        text, path = os.environ.get(shared.VARIABLE), os.environ.get(shared.FILE_VARIABLE)
+        if text and path:
+            raise TLSError(shared.VARIABLE, f"{shared.FILE_VARIABLE} is set too; unset one of them")
+        # an empty variable is refused, since a failed `$(cat ...)` must not leave the port open
+        if text is not None and not path:
+            return _from_secrets(shared.VARIABLE, shared.parse_secrets(shared.VARIABLE, [text]))
+        if path is not None:
+            return _from_file(shared.FILE_VARIABLE, os.path.expanduser(unquote(path)))
+        if required:
+            problem = f"not set, nor is {shared.FILE_VARIABLE}; all members need the same secret"
+            raise TLSError(shared.VARIABLE, f"{problem}; {shared.ADVICE}")
+        return None
+
+
+class Material:
+    """The certificates and the key at one time. It is no dataclass, so ``asdict(tls)`` does not show the key.
+
+    Args:
+        ca: The authorities' certificates.
+        certificate: The member's certificate chain.
+        key: The private key.
+        names: The host names and addresses in the certificate.
+        validity: The field, the start and the end (Unix times) of each certificate that can expire.
+        doubts: Warnings about the secrets from which all this is derived.
+        stale_at: The Unix time at which the same files may give other material.
+    """
+
+    __slots__ = ("ca", "certificate", "doubts", "key", "names", "stale_at", "validity")
+
+    def __init__(
+        self,
+        ca: bytes,
+        certificate: bytes,
+        key: bytes,
+        names: frozenset[Name],
+        validity: tuple[tuple[str, float, float], ...] = (),
+        doubts: tuple[str, ...] = (),
+        stale_at: float = inf,
+    ) -> None:
+        self.ca, self.certificate, self.key = ca, certificate, key
+        self.names, self.validity, self.doubts, self.stale_at = names, validity, doubts, stale_at
+
+    def __getstate__(self) -> list[Any]:
+        return [self.ca, self.certificate, self.key, self.names, self.validity, self.doubts]
+
+    def __setstate__(self, state: list[Any]) -> None:
+        Material.__init__(self, *state)  # a pickle of 0.4.0 has no doubts
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+class SecretTLS(TLS):
+    """A :class:`TLS` that is derived from secrets. It keeps the certificates, and not the secrets."""
+
+    material: Material
+    file: str | None
+    """The file to read again when it changes."""
+    fingerprint: Fingerprint
+    """The fingerprint that the file had before ``material`` was derived."""
+
+    def __post_init__(self) -> None:
+        """Check nothing: there are no PEM files."""
+
+    def __repr__(self) -> str:
+        return "TLS.from_secret(...)" if self.file is None else f"TLS.from_secret_file({self.file!r})"
+
+
+def _from_secrets(
+    field: str,
+    secrets: list[bytes],
+    file: str | None = None,
+    fingerprint: Fingerprint = None,
+    values: Sequence[object] = (),
+) -> SecretTLS:
+    doubts = shared.list_doubts(secrets, values)
+    for doubt in doubts:
+        log.report(logging.WARNING, "a secret is doubtful", reason=f"{file or field}: {doubt}")
+    derived = f"<derived from {file or 'a secret'}>"
+    return SecretTLS(
+        ca=derived,
+        certificate=derived,
+        key=derived,
+        server_name=shared.SERVER_NAME,
+        material=Material(
+            *shared.derive_certificates(field, secrets), frozenset([shared.SERVER_NAME]), doubts=doubts
+        ),
+        file=file,
+        fingerprint=fingerprint,
+    )
+
+
+def _from_file(field: str, given: object) -> SecretTLS:
+    if not isinstance(given, str | os.PathLike) or not (path := os.fspath(given)):
+        raise TLSError(field, "expected the path of a file with the secret")
+    fingerprint = _fingerprint(path)
+    secrets = shared.read_secrets(field, path)
+    # a pipe, as from `<(vault read ...)`, can be read only once
+    return _from_secrets(field, secrets, os.path.abspath(path) if os.path.isfile(path) else None, fingerprint)
+
+
+def load(tls: TLS) -> Material:
+    """Read the files; raise :class:`TLSError` when they cannot be used, or are just being replaced."""
+    if isinstance(tls, SecretTLS):
+        if tls.file is None or _fingerprint(tls.file) == tls.fingerprint:
+            return tls.material
+        return _from_file("secret_file", tls.file).material
+    try:
+        # it needs ssl, and members without TLS do without
+        from rapid._member.transport.certificates import names_in
+    except ModuleNotFoundError as missing:
+        if missing.name not in ("ssl", "_ssl"):
+            raise
+        raise TLSError("tls", f"certificates cannot be checked: {WITHOUT_SSL}") from missing
+    ca, certificate, key = before = _read(tls)
+    bundle = Bundle(ca, certificate, time.time())
+    used = bundle.drop_outdated(ca), bundle.drop_outdated(certificate), key
+    dns, addresses, *validity = names_in(tls, used)
+    # OpenSSL takes the chain and the key from their files only, and may have read something else
+    if _read(tls) != before:
+        raise TLSError("certificate", "the files changed while they were read")
+    return Material(*used, names_of(dns, addresses), tuple(validity), stale_at=bundle.changes_at)
+
+
+def fingerprint_files(tls: TLS) -> tuple[Fingerprint, ...]:
+    """Return fingerprints of the TLS files; None stands for a missing file."""
+    if isinstance(tls, SecretTLS):
+        return () if tls.file is None else (_fingerprint(tls.file),)
+    return _fingerprint(tls.ca), _fingerprint(tls.certificate), _fingerprint(tls.key)
+
+
+def _fingerprint(path: str | os.PathLike[str]) -> Fingerprint:
+    try:
+        found = os.stat(path)
+    except (OSError, ValueError):
+        return None
+    return found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
+
+
+def name_of(host: str) -> Name:
+    """Return the name that a certificate must carry for this host."""
+    try:
+        return ip_address(host)
+    except ValueError:
+        return host.lower().removesuffix(".")
+
+
+def names_of(dns: Iterable[str], addresses: Iterable[str]) -> frozenset[Name]:
+    """Parse the DNS names and IP addresses of a certificate."""
+    return frozenset([*(name.lower().removesuffix(".") for name in dns), *map(name_of, addresses)])
+
+
+def covers(names: frozenset[Name], host: str) -> bool:
+    """Whether one of the names is the host's. As in gRPC, a ``*`` is the first label of three or more."""
+    name = name_of(host)
+    if isinstance(name, str) and name not in names:
+        parent = name.partition(".")[2]
+        return "." in parent and f"*.{parent}" in names
+    return name in names
+
+
+def _read(tls: TLS) -> tuple[bytes, bytes, bytes]:
+    return _contents("ca", tls.ca), _contents("certificate", tls.certificate), _contents("key", tls.key)
+
+
+def _contents(field: str, path: str | os.PathLike[str]) -> bytes:
+    try:
+        with open(path, "rb") as file:
+            # OpenSSL skips a byte order mark, and gRPC does not
+            return file.read().removeprefix(codecs.BOM_UTF8)
+    except OSError as error:
+        raise TLSError(field, f"{os.fspath(path)}: {error.strerror or error}") from error

@@ -1,0 +1,101 @@
+"""Access control of the admin endpoint: checks of the host, the content type and the token."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from hmac import compare_digest
+
+from starlette.requests import Request
+from starlette.responses import JSONResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from rapid._tools.agent.address import is_loopback
+from rapid.errors import EndpointError
+from rapid.overlay.member import Endpoint
+
+
+@dataclass(frozen=True)
+class AdminAccess:
+    """Rejects requests that do not come from an operator.
+
+    There are no user accounts. On a loopback address, requests must name a loopback host, so that a web page
+    cannot reach the endpoint through its own DNS name. Commands must have the content type of JSON, which a
+    page of another site cannot send without a preflight request. On any other address, commands need the
+    token.
+    """
+
+    loopback: bool
+    token: str | None = field(default=None, repr=False)
+    needs_token: bool = False
+    """Whether commands need the token on a loopback address too."""
+
+    def foreign_host_problem(self, request: Request) -> str | None:
+        """Return why the host of a request is rejected, or None when it is allowed."""
+        host = request.headers.get("host", "")
+        if not self.loopback or _is_loopback_host(host):
+            return None
+        return f"wrong host: {host!r}; this agent answers on loopback only, use 127.0.0.1"
+
+    def problem(self, request: Request) -> tuple[int, str] | None:
+        """Return the status and reason for rejecting a command, or None when it is allowed."""
+        if request.headers.get("content-type", "").partition(";")[0] != "application/json":
+            return 415, "wrong content type: a command must have application/json"
+        if self.token is not None:
+            # the agent's token is trimmed, and a client may send it as it was typed
+            given = request.headers.get("authorization", "").removeprefix("Bearer ").strip()
+            if not compare_digest(given.encode(), self.token.encode()):
+                return 401, f"wrong or missing token: set RAPID_ADMIN_TOKEN to the {self._token_name}"
+        elif self.needs_token:
+            return 403, "commands are disabled: the application created rapid.admin.Admin with no token"
+        elif not self.loopback:
+            return 403, (
+                "commands are disabled: the agent can be reached from other hosts and has no admin_token; set"
+                " one, serve on a loopback address, or end the agent with SIGTERM"
+            )
+        return None
+
+    @property
+    def _token_name(self) -> str:
+        return "token of the application's Admin" if self.needs_token else "admin_token of the agent"
+
+
+BODY = 64 * 1024
+"""The maximum size of a request body in bytes. Only an update needs one, for 16 KiB of metadata at most."""
+
+
+class Guarded:
+    """Middleware that rejects requests for foreign hosts, and large bodies."""
+
+    def __init__(self, app: ASGIApp, guard: AdminAccess) -> None:
+        self._app = app
+        self._guard = guard
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if (
+            scope["type"] == "http"
+            and (reason := self._guard.foreign_host_problem(Request(scope))) is not None
+        ):
+            await JSONResponse({"error": reason}, 421)(scope, receive, send)
+            return
+        if scope["type"] == "http" and (reason := _body_problem(Request(scope))) is not None:
+            answer = JSONResponse({"error": reason}, 413, {"Connection": "close"})
+            await answer(scope, receive, send)
+            return
+        await self._app(scope, receive, send)
+
+
+def _body_problem(request: Request) -> str | None:
+    length = request.headers.get("content-length", "0")
+    known = length.isascii() and length.isdigit() and len(length) < 10
+    if "transfer-encoding" in request.headers or not known or int(length) > BODY:
+        return f"body too large, or of unknown length: the limit is {BODY} bytes"
+    return None
+
+
+def _is_loopback_host(host: str) -> bool:
+    if is_loopback(host.removeprefix("[").removesuffix("]")):
+        return True
+    try:
+        return is_loopback(Endpoint.parse(host).host)
+    except EndpointError:
+        return False

@@ -1,0 +1,67 @@
+"""Tells a guard which signals the supervisor has sent to every process of the service, as systemd does."""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+
+from rapid._base.system.unix import signal
+from rapid._member.runtime.services.clock import clock
+
+SURVIVED = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
+MEMORY = 5.0
+"""Seconds within which the member relays its own copy of a signal, even on a busy machine."""
+
+
+class SupervisorSignals:
+    """Keeps signals from ending this process, and remembers those that an ancestor has sent.
+
+    The guard has a session of its own, so a supervisor only reaches it by signalling all processes, the
+    command included. ``pkill python`` reaches the guard without the command, but ``pkill`` is no ancestor.
+    Only Linux names the sender; elsewhere no signal is remembered.
+    """
+
+    def __init__(self) -> None:
+        self._numbers = [signal.Signals[name] for name in SURVIVED]
+        self._received: dict[int, float] = {}
+        if sys.platform == "linux":
+            signal.pthread_sigmask(signal.SIG_BLOCK, self._numbers)
+        for number in self._numbers:
+            # a handler, because the command would inherit SIG_IGN
+            signal.signal(number, lambda *_: None)
+
+    def unblock(self) -> None:
+        """Restore the signal mask, in the command's process."""
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, self._numbers)
+
+    def collect(self) -> None:
+        """Record the signals that have arrived."""
+        if sys.platform == "linux":
+            while (info := signal.sigtimedwait(self._numbers, 0)) is not None:
+                if _is_ancestor(info.si_pid):
+                    self._received[info.si_signo] = clock()
+
+    def take(self, number: int) -> bool:
+        """Return whether the command has just received this signal from the supervisor, and forget it."""
+        self.collect()
+        return clock() - self._received.pop(number, -inf) < MEMORY
+
+
+def _is_ancestor(pid: int) -> bool:
+    """Return whether a process is an ancestor of this one, or outside its PID namespace (0)."""
+    ancestor = os.getppid()
+    with suppress(OSError):
+        while ancestor not in (pid, 0):
+            ancestor = read_parent(Path(f"/proc/{ancestor}"))
+    return pid in (ancestor, 0, 1)
+
+
+def read_parent(process: Path) -> int:
+    """Return the parent's id from a process's directory in /proc. Raises OSError once it has ended."""
+    fields = (process / "stat").read_bytes().rpartition(b")")[2].split()
+    if len(fields) < 2:
+        raise ProcessLookupError(process.name)
+    return int(fields[1])

@@ -1,0 +1,185 @@
+"""Carries out the queries and commands of the admin endpoint on a member."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from rapid._base.concurrency.futures import submit
+from rapid.errors import StateError, WaitTimeout
+
+if TYPE_CHECKING:
+    from rapid._member.runtime.member_run import MemberRun
+    from rapid._member.ticks.status import ScheduleStatus
+    from rapid.cluster import Cluster
+    from rapid.overlay.member import Endpoint, NodeId
+    from rapid.views.lock_status import LockStatus
+    from rapid.views.status import MemberStatus
+    from rapid.views.view import View
+    from rapid.views.work_status import WorkStatus
+
+UPDATE_TIMEOUT = 30.0
+"""Seconds to wait for the agreement on an update."""
+ASKING_TIMEOUT = 1.0
+"""Seconds to wait for the status of another member."""
+VOTERS_ASKED = 3
+"""The voters that are asked about a removal."""
+ASKING_PAUSE = 0.25
+"""Seconds between two questions to other members, so that clients cannot use up their rate."""
+
+
+class MemberControl:
+    """The operator's access to one member, for one event loop.
+
+    ``counts`` are further counters, which are reported with those of the member.
+    """
+
+    def __init__(self, cluster: Cluster, counts: Counter[str] | None = None) -> None:
+        self._cluster = cluster
+        self._counts: Counter[str] = Counter() if counts is None else counts
+        self._updating = asyncio.Lock()
+        self._pending: dict[str, str | None] = {}
+        """Metadata changes that timed out and are still being requested."""
+        self._asking = asyncio.Lock()
+        self._next_question = 0.0
+
+    @property
+    def endpoint(self) -> Endpoint:
+        return self._cluster.endpoint
+
+    @property
+    def node_id(self) -> NodeId:
+        return self._cluster.node_id
+
+    @property
+    def status(self) -> MemberStatus:
+        return self._cluster.status
+
+    @property
+    def stats(self) -> Counter[str]:
+        return Counter({**self._cluster.stats, **self._counts})
+
+    async def leave(self) -> None:
+        """See :meth:`rapid.Cluster.leave`. A client that disconnects does not interrupt the hand-off."""
+        self._cluster._services.require_run()
+        await asyncio.shield(self._cluster.leave())
+
+    async def update(self, metadata: Mapping[str, str | None], votes: bool | None) -> View:
+        """Set these keys of the metadata, or remove those with None, and change whether the member votes.
+
+        Raises the errors of :meth:`rapid.Cluster.update`, and :class:`WaitTimeout` when the others have not
+        agreed within ``UPDATE_TIMEOUT``.
+        """
+        cluster = self._cluster
+        try:
+            # serialised, because each update starts from the result of the previous one
+            async with asyncio.timeout(UPDATE_TIMEOUT), self._updating:
+                known = cluster.view.member(cluster.endpoint)
+                assert known is not None, "it was a member of its last view"
+                changes = {**self._pending, **metadata}
+                kept = {
+                    key: value for key, value in {**known.metadata, **changes}.items() if value is not None
+                }
+                try:
+                    view = await cluster.update(metadata=kept if changes else None, votes=votes)
+                except asyncio.CancelledError:
+                    self._pending = changes  # the member keeps requesting them
+                    raise
+                self._pending = {}
+                return view
+        except TimeoutError:
+            raise WaitTimeout(
+                self._explain_timeout("the request stays pending and may still succeed")
+            ) from None
+
+    async def survey_work(self) -> Mapping[Endpoint, tuple[WorkStatus, ...] | None]:
+        """See :meth:`rapid.Cluster.survey_work`."""
+        return await self._cluster.survey_work()
+
+    async def survey_locks(self) -> Mapping[Endpoint, tuple[LockStatus, ...] | None]:
+        """See :meth:`rapid.Cluster.survey_locks`."""
+        return await self._cluster.survey_locks()
+
+    async def schedules(self) -> tuple[ScheduleStatus, ...]:
+        """See :meth:`rapid.Cluster.schedules`."""
+        return await self._cluster.schedules()
+
+    async def change_schedule(self, name: str, *, delete: bool) -> None:
+        """Reset or delete the record of a schedule."""
+        try:
+            async with asyncio.timeout(UPDATE_TIMEOUT):
+                await (self._cluster.delete_schedule if delete else self._cluster.reset_schedule)(name)
+        except TimeoutError:
+            raise WaitTimeout(self._explain_timeout("try again")) from None
+
+    async def release_seat(self, endpoint: Endpoint) -> None:
+        """See :meth:`rapid.Cluster.release_seat`."""
+        await self._cluster.release_seat(endpoint, timeout=UPDATE_TIMEOUT)
+
+    async def force_new_cluster(self) -> View:
+        """See :meth:`rapid.Cluster.force_new_cluster`."""
+        return await self._cluster.force_new_cluster()
+
+    async def ask_others(self, address: Endpoint) -> dict[str, Any]:
+        """Return what other members know about an address, and this one may not.
+
+        ``observers`` must verify a joiner there. Only the joiner and its seed are told of their ``refusals``.
+        ``failures`` are its removals as some voters know them: the reports do not reach other members.
+        """
+        try:
+            run = self._cluster._services.require_run()
+        except StateError:
+            return {"observers": [], "refusals": [], "failures": []}
+        loop = asyncio.get_running_loop()
+        async with self._asking:
+            await asyncio.sleep(max(0.0, self._next_question - loop.time()))
+            self._next_question = loop.time() + ASKING_PAUSE
+        # the library's loop ends with its last member, and then runs nothing
+        with suppress(TimeoutError, RuntimeError):
+            async with asyncio.timeout(3 * ASKING_TIMEOUT):
+                asking = submit(self._ask_others(run, address), run.transport.loop)
+                return await asyncio.wrap_future(asking)
+        raise StateError("the member does not answer: it is closed, or its thread is blocked")
+
+    def _explain_timeout(self, advice: str) -> str:
+        return self._cluster._feed.explain(
+            f"the members have not agreed within {UPDATE_TIMEOUT:g} s; {advice}"
+        )
+
+    async def _ask_others(self, run: MemberRun, address: Endpoint) -> dict[str, Any]:
+        from rapid._member.transport.status_client import NoStatus
+        from rapid._tools.agent.inquiry import ask_member
+
+        configuration = run.configuration
+        observers = sorted(set(configuration.subjects(address))) if configuration is not None else []
+        voters = (
+            [voter for voter in configuration.voters if voter != address][:VOTERS_ASKED]
+            if configuration
+            else []
+        )
+        refusals: dict[str, dict[str, Any]] = {}
+        failures: dict[int, dict[str, Any]] = {}
+
+        async def ask(member: Endpoint) -> None:
+            with suppress(NoStatus):  # it is still named as an observer without a report
+                report = await ask_member(run.transport, member, ASKING_TIMEOUT)
+                for row in report["refused_joiners"]:
+                    if row["endpoint"] == str(address):
+                        by = row["observer"] or report["endpoint"]
+                        refusals[by] = {"by": by, "age": row["age"], "reason": row["reason"]}
+                for row in report["failures"]:
+                    known = failures.get(row["version"], {"observers": []})["observers"]
+                    if row["endpoint"] == str(address) and len(row["observers"]) > len(known):
+                        failures[row["version"]] = {
+                            key: row[key] for key in ("version", "reason", "observers")
+                        }
+
+        await asyncio.gather(*map(ask, dict.fromkeys([run.endpoint, *observers, *voters])))
+        return {
+            "observers": list(map(str, observers)),
+            "refusals": [refusals[by] for by in sorted(refusals)],
+            "failures": [failures[version] for version in sorted(failures)],
+        }

@@ -1,0 +1,104 @@
+"""Compares the reports of all members, and says what is wrong and what to do."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from rapid._tools.agent.diagnosis import connections, membership, stalls, work
+from rapid._tools.agent.diagnosis.facts import Facts, Finding
+from rapid._tools.agent.diagnosis.work import title
+from rapid._tools.agent.inquiry import Answer, inquire
+
+if TYPE_CHECKING:
+    from rapid._member.transport.transport import Transport
+    from rapid.overlay.member import Endpoint
+
+__all__ = ["Finding", "diagnose", "examine", "title"]
+
+STUCK_AFTER = 30.0
+"""Seconds after which a lock that others wait for counts as stuck."""
+PATIENCE = 10.0
+"""Seconds for which a state that also occurs in planned steps must last to be a problem."""
+FIRST_PAUSE = 0.5
+"""Seconds before the second inquiry. Each further pause is twice as long."""
+EACH_KIND = 8
+"""The most findings with one code."""
+
+
+async def examine(
+    transport: Transport,
+    given: Iterable[Endpoint],
+    seconds: float,
+    *,
+    stuck_after: float = STUCK_AFTER,
+    patience: float = PATIENCE,
+    several_services: bool = False,
+) -> tuple[list[Answer], list[Finding]]:
+    """Ask the members until each finding is certain or gone, and return the last answers and the findings.
+
+    One look cannot tell a joiner from a process that is kept out, or a member that has just left from a
+    silent one. Such a finding counts only if every inquiry shows it.
+    """
+    clock = asyncio.get_running_loop().time
+    deadline, pause = clock() + patience, FIRST_PAUSE
+    answers = await inquire(transport, given, seconds)
+    found = _find(Facts(answers, several_services), stuck_after)
+    doubts = {(one.code, sign) for one in found for sign in one.unless_gone}
+    while doubts and clock() < deadline:
+        await asyncio.sleep(min(pause, deadline - clock()))
+        pause *= 2
+        answers = await inquire(transport, (), seconds, earlier=answers)
+        found = _find(Facts(answers, several_services), stuck_after)
+        doubts &= {(one.code, sign) for one in found for sign in one.unless_gone}
+        if any(one.is_problem and not one.unless_gone for one in found):
+            break  # the cluster is sick in any case, and its operator waits
+    return answers, _arrange(
+        one
+        for one in found
+        if not one.unless_gone or any((one.code, sign) in doubts for sign in one.unless_gone)
+    )
+
+
+def diagnose(answers: Sequence[Answer], stuck_after: float = STUCK_AFTER) -> list[Finding]:
+    """Return the findings of a single inquiry, also those that may pass."""
+    return _arrange(_find(Facts(answers), stuck_after))
+
+
+def _find(facts: Facts, stuck_after: float) -> list[Finding]:
+    """Apply all rules, those for causes before those for their effects."""
+    return [
+        *connections.find_wrong_addresses(facts),
+        *connections.find_tls_problems(facts),
+        *membership.find_clusters(facts),
+        *membership.find_lost_quorums(facts),
+        *stalls.find_busy_members(facts),
+        *stalls.find_stalls(facts),
+        *connections.find_silent_addresses(facts),
+        *connections.find_broken_links(facts),
+        *membership.find_failures(facts),
+        *connections.find_refused_joiners(facts),
+        *membership.find_outsiders(facts),
+        *membership.find_lagging(facts),
+        *work.find_unready(facts),
+        *work.find_idle_items(facts),
+        *work.find_stuck_locks(facts, stuck_after),
+        *membership.find_seats(facts),
+        *membership.find_differences(facts),
+    ]
+
+
+def _arrange(found: Iterable[Finding]) -> list[Finding]:
+    """Put problems before notes, and count the findings beyond the limit of their code."""
+    ordered = sorted(found, key=lambda finding: not finding.is_problem)
+    totals, seen, kept = Counter(finding.code for finding in ordered), Counter[str](), []
+    for finding in ordered:
+        seen[finding.code] += 1
+        if seen[finding.code] <= EACH_KIND:
+            kept.append(finding)
+        elif seen[finding.code] == EACH_KIND + 1:
+            text = f"There are {totals[finding.code] - EACH_KIND} more findings of this kind."
+            kept.append(Finding(finding.code, finding.is_problem, text))
+    return kept

@@ -1,0 +1,86 @@
+"""What the rules of the diagnosis read, and what they return."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from rapid._member.runtime.causes import list_some
+from rapid._member.transport.status_client import Failure
+from rapid._tools.agent.inquiry import IN_VIEW, Answer, Report
+
+RESTART = 120.0
+"""Seconds for which a member that has left, or was stopped in good order, is not missed."""
+YOUNG = 15.0
+"""Seconds after its start in which a process may still be finding its cluster."""
+
+
+class Finding(NamedTuple):
+    """One conclusion. Programs can rely on ``code``. One that ``is_problem`` makes the cluster sick."""
+
+    code: str
+    is_problem: bool
+    text: str
+    remedy: str = ""
+    suspects: Sequence[str] = ()
+    """The addresses at which the remedy looks for the cause; for a link, both ends."""
+    unless_gone: Sequence[str] = ()
+    """Set if planned steps show the same for a moment: the finding counts if one of these signs lasts."""
+
+
+class Facts:
+    """The answers, arranged for the rules. With ``several_services``, cluster names may differ."""
+
+    def __init__(self, answers: Sequence[Answer], several_services: bool = False) -> None:
+        self.answers, self.several_services = answers, several_services
+        self.reports = [one.report for one in answers if one.report is not None]
+        self.by_endpoint = {report["endpoint"]: report for report in self.reports}
+        self.failed = {one.address: one for one in answers if one.report is None}
+        self.clusters: dict[str, list[Report]] = defaultdict(list)
+        for report in self.reports:
+            if report["state"] in IN_VIEW:
+                self.clusters[report["cluster_id"]].append(report)
+        self.failures = _collect_failures(self.reports)
+        self.slow_disks = [report["endpoint"] for report in self.reports if report["slow_writes"]]
+        self.departed = {
+            row["endpoint"]
+            for report in self.reports
+            for row in report["departures"]
+            if row["age"] < min([RESTART, *(one["age"] for one in self.failures.get(row["endpoint"], ()))])
+        }
+        """The addresses whose last process has recently ended in good order."""
+
+    def runs(self, address: str) -> bool:
+        """Return whether a process at this address has answered the command."""
+        failed = self.failed.get(address)
+        return address in self.by_endpoint or (failed is not None and failed.failure is Failure.OLDER)
+
+
+def _collect_failures(reports: list[Report]) -> dict[str, list[Report]]:
+    """Return the unplanned removals of each address, the latest first."""
+    accounts: dict[tuple[str, int], list[Report]] = defaultdict(list)
+    for report in reports:
+        for row in report["failures"]:
+            accounts[row["endpoint"], row["version"]].append(row)
+    failures: dict[str, list[Report]] = defaultdict(list)
+    for (address, _), rows in sorted(accounts.items(), key=lambda item: item[1][0]["age"]):
+        # only the members that were connected to a process have heard of its planned stop
+        verdicts = {row["planned"] for row in rows}
+        if False in verdicts and True not in verdicts:
+            failures[address].append(max(rows, key=lambda row: row["reason"] is not None))
+    return failures
+
+
+def list_addresses(reports: Iterable[Report]) -> list[str]:
+    return [report["endpoint"] for report in reports]
+
+
+def name_some(reports: Iterable[Report]) -> str:
+    return list_some(list_addresses(reports))
+
+
+def format_span(seconds: float) -> str:
+    if seconds < 120:
+        return f"{seconds:.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.0f} h"

@@ -1,0 +1,62 @@
+"""Words the remedies that depend on how the members are set up."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from rapid._member.runtime.seeds import is_lookup_error
+from rapid._tools.agent.address import is_loopback
+from rapid._tools.agent.diagnosis.facts import name_some
+from rapid._tools.agent.inquiry import Report
+
+_URL = r"http://\[?(?P<host>[\w.:%-]+?)\]?:\d+/"
+_WORD = r"[\w.:%/\[\]-]+"
+
+
+def advise_command(members: Sequence[Report], *arguments: str) -> str | None:
+    """Return a command for one of these members, and where to run it; None if none has an admin URL."""
+    for report in members:
+        url = re.fullmatch(_URL, report["admin"] or "")
+        # peers choose these texts, and an operator pastes them into a shell
+        if url is None or not all(re.fullmatch(_WORD, word) for word in arguments):
+            continue
+        command = " ".join(f'"{word}"' if "[" in word else word for word in (*arguments, "--admin", url[0]))
+        if is_loopback(url["host"]):
+            return (
+                f"run 'rapid {command}' on the host, or in the container, of {report['endpoint']}, with"
+                " RAPID_ADMIN_TOKEN set if that member has an admin token"
+            )
+        return f"run 'rapid {command}' on any host that reaches this URL, with the token in RAPID_ADMIN_TOKEN"
+    return None
+
+
+def advise_new_cluster(survivors: Sequence[Report]) -> str:
+    """Return how survivors continue without the rest of their cluster."""
+    voters_first = sorted(survivors, key=lambda report: not report["votes"])
+    founder = voters_first[0]
+    restart = advise_restart(survivors, founder["endpoint"]) + ", and no bootstrap_expect or cluster_id"
+    if not founder["votes"]:
+        restart += f"; let {founder['endpoint']} vote"
+    command = advise_command(voters_first, "force-new-cluster")
+    force = command or (
+        f"call force_new_cluster() in the process of {founder['endpoint']}, as rapid force-new-cluster does"
+        " through a mounted rapid.admin.Admin"
+    )
+    return f"{force}. If you cannot, {restart}"
+
+
+def advise_restart(members: Sequence[Report], seed: str) -> str:
+    """Return how members forget their cluster. One by one, or with its file, each would return to it."""
+    has_files = any(report["durable"] is not False for report in members)
+    if len(members) == 1:
+        steps = f"stop {name_some(members)}{', delete its state file,' * has_files} and start it"
+    else:
+        steps = f"stop all of {name_some(members)}{', delete their state files,' * has_files} and start them"
+    return f"{steps} again with {seed} as the only seed"
+
+
+def advise_lookup(reason: str) -> str:
+    """Return the first sentence of a remedy if a member cannot look its seeds up, and otherwise nothing."""
+    fails = any(map(is_lookup_error, reason.split("; ")))
+    return "A look-up of its seeds fails, so first check its name servers or its seed provider. " * fails

@@ -1,0 +1,116 @@
+"""Rules about the application: its health, its work and its locks."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from rapid._member.runtime.causes import list_some
+from rapid._member.runtime.services.survey import LOCKS_PREFIX
+from rapid._tools.agent.diagnosis.facts import YOUNG, Facts, Finding, format_span, list_addresses, name_some
+from rapid._tools.agent.diagnosis.remedies import advise_lookup, advise_new_cluster
+from rapid._tools.agent.inquiry import Report
+from rapid.protocol.join.obstacles import GATHERS
+
+NOTED = 0.25
+"""The share of ``stuck_after`` from which a holder that keeps others waiting gets a note."""
+
+
+def find_unready(facts: Facts) -> Iterator[Finding]:
+    for report in facts.reports:
+        me, reason = report["endpoint"], report["reason"]
+        if report["hung"]:
+            remedy = (
+                "Use a stack dump, such as from py-spy, to find the call that blocks its event loop, or"
+                " restart it."
+            )
+            text = f"The application on {me} hangs: {reason}."
+            if stalled := [title(block) for block in report["work"] if block["hung"] and block["owned"]]:
+                text += f" Its items of {list_some(stalled)} run nowhere unless you pass move_when_hung."
+                remedy += " With move_when_hung=True, a singleton or shards move to other members."
+            yield Finding("hung", True, text, remedy, [me])
+        elif report["sick"]:
+            text = f"{me} fails its own check, and does no work: {report['sick']}."
+            remedy = "Repair the service that it checks. The member resumes by itself."
+            yield Finding("sick", True, text, remedy, [me], [me] * (report["uptime"] < YOUNG))
+        elif report["state"] != "healthy" or not reason or report["warming_up"]:
+            continue
+        elif not report["work_blocked"] and not report["outranked_by"]:
+            yield Finding("work_blocked", True, f"{me}: {reason}.", "Read the log there.", [me])
+        elif not (report["outranked_by"] and len(facts.clusters) > 1):
+            remedy = "Repair its links to the members listed above."
+            if "another cluster of this name" in reason:
+                remedy = "Delete the other release. If it is a separate service, turn search_namespace off."
+            elif report["witness"] and "witness" in reason:
+                remedy = (
+                    "Check that it can ask the platform, and that the platform lists it. Delete listed"
+                    " replicas that do not answer, or repair the network to them."
+                )
+            if GATHERS in reason:
+                remedy = f"Start those seeds. If they stay down, {advise_new_cluster(facts.reports)}."
+            remedy = advise_lookup(reason) + remedy
+            may_pass = bool(report["outranked_by"] or report["witness"])  # its rival, or its pod, is ending
+            yield Finding("work_blocked", True, f"{me}: {reason}.", remedy, (), [me] * may_pass)
+
+
+def find_idle_items(facts: Facts) -> Iterator[Finding]:
+    unassigned: dict[str, int] = {}
+    failing: dict[str, list[Report]] = defaultdict(list)
+    for report in facts.reports:
+        for block in report["work"] if report["state"] == "healthy" else ():
+            if block["unassigned"]:
+                unassigned[title(block)] = block["unassigned"]
+            if block["failing"]:
+                failing[title(block)].append(report)
+    for name, count in unassigned.items():
+        remedy = "Start a member that is eligible for them: check the `ring`, `where` or placement."
+        if all(report["sick"] for report in facts.reports if name in map(title, report["work"])):
+            remedy = "All members that run them are sick. Repair the service that they check."
+        yield Finding("no_worker", True, f"Items of {name} without a worker: {count}.", remedy, (), [name])
+    for name, reports in failing.items():
+        text, remedy = (
+            f"Items of {name} fail on {name_some(reports)}.",
+            "Read the logs of those members. The items are retried automatically.",
+        )
+        yield Finding("work_fails", True, text, remedy, list_addresses(reports))
+
+
+def find_stuck_locks(facts: Facts, stuck_after: float) -> Iterator[Finding]:
+    """Find the locks that are not passed on. A long queue alone shows only that a lock is busy."""
+    locks: dict[tuple[str, str, str], tuple[list[Report], list[Report]]] = defaultdict(lambda: ([], []))
+    claims = [
+        (side, lock | {"endpoint": report["endpoint"], "cluster_id": report["cluster_id"]})
+        for report in facts.reports
+        for side, key in enumerate(("locks_held", "locks_awaited"))
+        for lock in report[key]
+    ]
+    for side, claim in sorted(claims, key=lambda item: -item[1]["seconds"]):
+        locks[claim["cluster_id"], claim["block"], claim["name"]][side].append(claim)
+    for (_, block, name), (holders, waiters) in locks.items():
+        text = f"The lock {name!r}" + f" of the context {block!r}" * bool(block)
+        text += f" is held by {_list_claims(holders)}" if holders else " has no known holder"
+        text += f"; waiting: {_list_claims(waiters)}." if waiters else "."
+        is_full = bool(waiters) and len(holders) >= waiters[0]["limit"]
+        if is_full and holders[-1]["seconds"] >= stuck_after:
+            holder = holders[0]["endpoint"]
+            remedy = f"Find out why {holder} does not release it. Restarting that member frees it."
+            yield Finding("stuck_lock", True, text, remedy, [holder])
+        elif holders and holders[0]["seconds"] >= stuck_after * (NOTED if waiters else 1):
+            yield Finding("lock", False, text)
+        elif not holders and (first := waiters[0])["seconds"] >= stuck_after:
+            remedy = f"Fix the other problems first: the grantor, {first['grantor']}, must reach all members."
+            # between two holders a busy lock has none, but the head of its queue changes
+            head = f"{block} {name} {first['endpoint']} {first['since']}"
+            yield Finding("stuck_lock", True, text, remedy, (), [head])
+
+
+def _list_claims(claims: list[Report]) -> str:
+    return list_some(f"{claim['endpoint']} for {format_span(claim['seconds'])}" for claim in claims)
+
+
+def title(block: Report) -> str:
+    """Return the name under which people know a block of work."""
+    name = str(block["name"])
+    if name.startswith(LOCKS_PREFIX):
+        return f"grantor of {name.removeprefix(LOCKS_PREFIX) or 'locks'}"
+    return name or str(block["kind"])

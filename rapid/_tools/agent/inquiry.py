@@ -1,0 +1,275 @@
+"""Asks members for their reports, and follows their views to all other members."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from math import isfinite
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from rapid._member.transport.capacity import capacity
+from rapid._member.transport.status_client import RUNS, Failure, NoStatus, ask_listing, ask_status
+from rapid._tools.agent.printable import natural
+from rapid.errors import EndpointError
+from rapid.overlay.member import Endpoint
+from rapid.proto.values import MEMBERS_LIMIT
+
+if TYPE_CHECKING:
+    from rapid._member.transport.transport import Transport
+
+AT_ONCE = 256
+"""The most members that are asked at the same time."""
+ADDRESSES_LIMIT = 20_000
+"""The most addresses that one inquiry asks."""
+WRITE_PATIENCE = 3
+"""The factor on the timeout for a member that may be writing its state file. It answers between writes."""
+IN_VIEW = ("healthy", "quorum_lost", "leaving", "merging")
+"""The states in which a member takes its view for the present one."""
+
+Report = dict[str, Any]
+"""What a member says of itself; see :mod:`rapid._member.runtime.member_report`."""
+
+
+class _Added(NamedTuple):
+    """The type of a key that members of earlier releases do not report, and its value for them."""
+
+    shape: Any
+    default: Any
+
+
+_TEXT, _NUMBER = (str, type(None)), (int, float)
+_SECONDS = _Added((*_NUMBER, type(None)), None)
+_LOCK = {"block": str, "name": str, "seconds": _NUMBER, "grantor": _TEXT, "limit": int, "since": _SECONDS}
+_COUNTS = dict.fromkeys(("items", "owned", "running", "unassigned", "failing"), int)
+_SHAPE: dict[str, Any] = {
+    **dict.fromkeys(("endpoint", "node_id", "release", "cluster_name", "state"), str),
+    **dict.fromkeys(("cluster_id", "digest", "reason", "outranked_by", "admin"), _TEXT),
+    **dict.fromkeys(("version", "size", "voters"), (int, type(None))),
+    **dict.fromkeys(("votes", "ready", "hung", "work_blocked", "network_degraded"), bool),
+    **{key: [str] for key in ("missing_voters", "seats", "seeds", "other_clusters", "omitted")},
+    "uptime": _NUMBER,
+    "view_age": (*_NUMBER, type(None)),
+    "unreachable": [{"endpoint": str, "seconds": _NUMBER, "reason": str, "calls_in": bool}],
+    "refused_joiners": [
+        {
+            "endpoint": str,
+            "age": _NUMBER,
+            "reason": str,
+            "observer": _TEXT,
+            "source": _TEXT,
+            "seconds": _SECONDS,
+        }
+    ],
+    "failures": [
+        {
+            "endpoint": str,
+            "age": _NUMBER,
+            "version": int,
+            "reason": _TEXT,
+            "observers": [str],
+            "planned": _Added((bool, type(None)), False),
+        }
+    ],
+    "evictions": [{"age": _NUMBER, "reason": str}],
+    "work": [{"kind": str, "name": str, "hung": bool, **_COUNTS}],
+    "locks_held": [_LOCK],
+    "locks_awaited": [_LOCK],
+    "durable": _Added((bool, type(None)), None),
+    **dict.fromkeys(("witness", "warming_up"), _Added(bool, False)),
+    **dict.fromkeys(("sick", "certificates_rejected"), _Added(_TEXT, None)),
+    **dict.fromkeys(("founding_problem", "loopback_problem"), _Added(_TEXT, None)),
+    **{key: _Added([str], []) for key in ("secret_warnings", "health_check_differs")},
+    "tls_mismatches": _Added([{"endpoint": str, "reason": str}], []),
+    "stalls": _Added([{"age": _NUMBER, "gil": bool, "reason": str}], []),
+    "slow_writes": _Added([{"age": _NUMBER, "file": str, "seconds": _NUMBER}], []),
+    "busy_peers": _Added([{"endpoint": str, "seconds": _NUMBER, "durable": _Added(bool, False)}], []),
+    "departures": _Added([{"endpoint": str, "age": _NUMBER}], []),
+}
+"""The keys that this release reads, with their types. A report may have more."""
+_PAGE = {"leader": _TEXT, "members": [{"endpoint": str, "node_id": str, "votes": bool, "metadata": dict}]}
+"""The shape of a page of a listing."""
+
+
+@dataclass
+class Answer:
+    """The result of asking one address: a report, or a failure with its reason."""
+
+    address: str
+    is_given: bool = False
+    """Whether the operator has named the address."""
+    is_member: bool = False
+    """Whether the address is in a present view."""
+    report: Report | None = None
+    failure: Failure | None = None
+    error: str | None = None
+
+
+async def ask_member(
+    transport: Transport, peer: Endpoint, seconds: float, *, members: bool = False
+) -> Report:
+    """Return the checked report of one member. Raises :class:`NoStatus`."""
+    return _parse_report(await ask_status(transport, peer, seconds, with_members=members))
+
+
+async def list_members(transport: Transport, peer: Endpoint, seconds: float) -> Report:
+    """Return a member's report with ``leader``, and with the members of its view as ``listed``.
+
+    Up to 0.7.0, ``listed`` is empty and ``members`` has the addresses. Raises :class:`NoStatus`.
+    """
+    report: Report = {}
+
+    def take(frame: bytes) -> bool:
+        if not report:
+            report.update(_parse_report(frame), listed=[])
+            return bool(report["members"]) or not report["size"]
+        page = _parse_page(frame, room=min(report["size"], MEMBERS_LIMIT) - len(report["listed"]))
+        report["leader"] = page["leader"]
+        report["listed"] += page["members"]
+        return bool(len(report["listed"]) == report["size"])
+
+    await ask_listing(transport, peer, seconds, take)
+    return report
+
+
+def _parse_report(answer: bytes) -> Report:
+    with suppress(ValueError, RecursionError, OverflowError):
+        report: Report = json.loads(answer)
+        if _fits(report, _SHAPE) and _fits(report.setdefault("members", []), [str]):
+            of_view = [
+                report[key] for key in ("cluster_id", "digest", "version", "size", "voters", "view_age")
+            ]
+            if report["state"] not in IN_VIEW or None not in of_view:
+                return report
+    raise NoStatus(Failure.INVALID, "its answer is not the status of a member")
+
+
+def _parse_page(frame: bytes, room: int) -> dict[str, Any]:
+    with suppress(ValueError, RecursionError, OverflowError):
+        page: dict[str, Any] = json.loads(frame)
+        if _fits(page, _PAGE) and 0 < len(rows := page["members"]) <= room:
+            texts = [text for row in rows for text in (*row["metadata"].values(), row.get("sick", ""))]
+            if _fits(texts, [str]):
+                return page
+    raise NoStatus(Failure.INVALID, "its answer is not a list of members")
+
+
+def _fits(value: object, shape: Any) -> bool:
+    """Return whether a value has a shape, and fill in the keys that an older member lacks."""
+    if isinstance(shape, dict):
+        return isinstance(value, dict) and all(
+            _fits(value.setdefault(key, kind.default), kind.shape)
+            if isinstance(kind, _Added)
+            else key in value and _fits(value[key], kind)
+            for key, kind in shape.items()
+        )
+    if isinstance(shape, list):
+        return isinstance(value, list) and all(_fits(each, shape[0]) for each in value)
+    return isinstance(value, shape) and (not isinstance(value, int | float) or isfinite(value))
+
+
+async def inquire(
+    transport: Transport, given: Iterable[Endpoint], seconds: float, *, earlier: Sequence[Answer] = ()
+) -> list[Answer]:
+    """Ask these addresses and all that their reports lead to, each within ``seconds``.
+
+    Besides the views, it follows seeds, other clusters and failed members: a second cluster or an evicted
+    member is in no view of the first. Those are only in the result if they answer with the same cluster name.
+    So is a seed whose TLS differs: a replica with the wrong secret shows nowhere else.
+
+    To ask again, pass the ``earlier`` answers. A process that has answered and then left is not missed.
+    """
+    inquiry = _Inquiry(transport, seconds, {one.report["cluster_name"] for one in earlier if one.report})
+    async with inquiry.tasks:
+        for endpoint in given:
+            inquiry.add(endpoint, members=True).is_given = True
+        again = [
+            (one, inquiry.add(Endpoint.parse(one.address), members=one.is_given))
+            for one in earlier
+            if one.report or one.is_given
+        ]
+    has_reports = any(answer.report for answer in inquiry.answers.values())
+    for before, answer in again:
+        answer.is_given = not has_reports or (before.is_given and bool(answer.report or not before.report))
+    return _select(list(inquiry.answers.values()))
+
+
+class _Inquiry:
+    def __init__(self, transport: Transport, seconds: float, names: set[str]) -> None:
+        self.answers: dict[Endpoint, Answer] = {}
+        self.tasks = asyncio.TaskGroup()
+        self._transport, self._seconds = transport, seconds
+        self._slots = asyncio.Semaphore(min(AT_ONCE, capacity().outbound))
+        self._names = names
+        self._listed: set[tuple[str | None, bool]] = set()
+        """The views whose members are known. With every answer, their list would grow with the square."""
+
+    def add(self, endpoint: Endpoint, *, members: bool) -> Answer:
+        if endpoint not in self.answers:
+            self.answers[endpoint] = Answer(str(endpoint))
+            self.tasks.create_task(self._ask(endpoint, members))
+        return self.answers[endpoint]
+
+    async def _ask(self, endpoint: Endpoint, members: bool) -> None:
+        answer = self.answers[endpoint]
+        async with self._slots:
+            try:
+                report = await self._outwait_write(endpoint, members)
+            except NoStatus as problem:
+                answer.failure, answer.error = problem.failure, str(problem)
+                return
+            view = report["digest"], report["state"] in IN_VIEW
+            is_new = view not in self._listed
+            self._listed.add(view)
+            if is_new and not members:
+                with suppress(NoStatus):
+                    report = await ask_member(self._transport, endpoint, self._seconds, members=True)
+        if answer.is_given:
+            self._names.add(report["cluster_name"])
+        elif report["cluster_name"] not in self._names:  # the address has passed to another service
+            answer.failure = Failure.INVALID
+            answer.error = f"a member with the cluster name {report['cluster_name']!r} answers there"
+            return
+        answer.report = report
+        self._follow(report.pop("members"), are_members=report["state"] in IN_VIEW)
+        # the addresses of refused joiners are not followed, because any stranger can choose them
+        failed = [failure["endpoint"] for failure in (*report["failures"], *report["tls_mismatches"])]
+        leads = [report["endpoint"], *report["seats"], *report["seeds"], *report["other_clusters"], *failed]
+        self._follow(leads, are_members=False)
+
+    async def _outwait_write(self, endpoint: Endpoint, members: bool) -> Report:
+        try:
+            return await ask_member(self._transport, endpoint, self._seconds, members=members)
+        except NoStatus as problem:
+            reports = (answer.report for answer in self.answers.values() if answer.report)
+            if not (str(problem).endswith(RUNS) and any(report["durable"] for report in reports)):
+                raise
+        return await ask_member(self._transport, endpoint, WRITE_PATIENCE * self._seconds, members=members)
+
+    def _follow(self, addresses: Iterable[str], *, are_members: bool) -> None:
+        for address in addresses:
+            with suppress(EndpointError):
+                if len(self.answers) < ADDRESSES_LIMIT:
+                    self.add(Endpoint.parse(address), members=False).is_member |= are_members
+
+
+def _select(answers: list[Answer]) -> list[Answer]:
+    """Keep one answer for each process, if possible that at its own address, and drop the failed leads."""
+    advertised = {one.report["endpoint"] for one in answers if one.report and one.is_given}
+    seeds = {seed for one in answers if one.report for seed in one.report["seeds"]}
+    found: dict[str, Answer] = {}
+    for answer in sorted(
+        answers, key=lambda one: one.report is None or one.report["endpoint"] != one.address
+    ):
+        if answer.report is not None:
+            found.setdefault(answer.report["node_id"], answer).is_given |= answer.is_given
+        elif (
+            answer.is_given
+            or answer.is_member
+            or answer.address in advertised
+            or (answer.failure is Failure.TLS and answer.address in seeds)
+        ):
+            found[answer.address] = answer
+    return sorted(found.values(), key=lambda one: natural(one.address))

@@ -1,0 +1,70 @@
+"""Keeps the history and the stream of events that the admin endpoint serves."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from rapid._tools.agent.events import Events
+from rapid._tools.agent.reports import Report, now
+from rapid._tools.agent.view_history import ViewHistory
+from rapid.detection.failure_detector import WindowedDetector
+
+if TYPE_CHECKING:
+    from rapid.cluster import Cluster
+    from rapid.detection.alert import Alert
+    from rapid.overlay.configuration import Configuration
+    from rapid.views.view import Change
+
+ALERT_DELAY = 0.05
+"""Seconds that alerts are delayed, so that several can be reported together."""
+
+
+class Recorder:
+    """Takes one member's changes and alerts on one event loop. Any other loop may read the results."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        settings, detector = cluster.settings, cluster._options.failure_detector
+        default = WindowedDetector(settings.detector_window, settings.detector_failures)
+        self.history = ViewHistory(
+            settings.k, getattr(detector, "__name__", None) or repr(detector or default)
+        )
+        self.events = Events()
+        self._alerts: list[Report] = []
+
+    def changed(self, change: Change) -> Report:
+        """Record a change, and return its report."""
+        self._flush_alerts()
+        self.events.append(report := self.history.changed(change))
+        return report
+
+    def alerted(self, about: Configuration, alert: Alert) -> None:
+        """Record an alert."""
+        origin = (str(about.cluster_id), about.version)
+        self._alerts.append({**self.history.alerted(origin, alert), "version": about.version})
+        if len(self._alerts) == 1:
+            asyncio.get_running_loop().call_later(ALERT_DELAY, self._flush_alerts)
+
+    def follow(self, cluster: Cluster) -> None:
+        """Begin with what the member remembers, and record on the library's thread until the member ends."""
+        feed = cluster._feed
+        with feed.lock:
+            if (view := feed.view) is not None:
+                # the journal learns of a view a moment before the feed does
+                removals = list(feed.journal.removals)
+                self.history.adopt(
+                    one
+                    for one in removals
+                    if one.cluster_id != view.cluster_id or one.version <= view.version
+                )
+                for heard in feed.journal.list_reports():
+                    self.history.alerted((view.cluster_id, heard.version), heard.alert)
+            for change in feed.current():
+                self.changed(change)
+            feed.listeners.append(self.changed)
+            feed.journal.listeners.append(self.alerted)
+
+    def _flush_alerts(self) -> None:
+        if self._alerts:
+            self.events.append(now("alerts", alerts=self._alerts))
+            self._alerts = []

@@ -1,0 +1,376 @@
+"""Reads the configuration of an agent from arguments, ``RAPID_*`` variables and a file, in this order."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, suppress
+from dataclasses import replace
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from rapid import _deprecated as deprecated
+from rapid._member.parsing import decode, trim, unquote
+from rapid._tools.agent import values
+from rapid._tools.agent.agent_config import SECRETS, SEEDS, AgentConfig
+from rapid._tools.agent.printable import printable
+from rapid._tools.agent.values import KINDS, Reader, Verbatim, field_name
+from rapid.errors import MetadataError, SettingsError, StateFileError
+
+PREFIX = "RAPID_"
+FILE = f"{PREFIX}CONFIG"
+"""The variable with the path of the file. An argument takes precedence."""
+NESTED = "__"
+"""Separates a table and its field in the name of a variable."""
+ARGUMENT = "an argument"
+FILE_LIMIT = 1 << 20
+"""The maximum size of the file in bytes."""
+
+Warn = Callable[[str], None]
+
+_FIELDS = AgentConfig.__dataclass_fields__
+_PATHS = (
+    "seed_file",
+    "seed_directory",
+    "state",
+    "secret_file",
+    "tls_ca",
+    "tls_certificate",
+    "tls_key",
+    "placement",
+)
+_BY_TYPE: dict[str, Reader] = {"bool": values.read_bool, "int": values.read_int}
+_READERS: dict[str, Reader] = {
+    **{
+        name: _BY_TYPE.get(str(field.type).removesuffix(" | None"), values.read_word)
+        for name, field in _FIELDS.items()
+    },
+    **dict.fromkeys(_PATHS, values.read_path),
+    "witness_wait": values.read_duration,
+    "seeds": values.read_list,
+    "seed_command": values.read_command,
+    "metadata": values.read_metadata,
+    "cluster_name": values.read_free_text,
+    "admin_token": values.read_secret,
+    "secret": values.read_shared_secrets,
+}
+_SAFEGUARDS = (*SEEDS, "state", "cluster_id", "bootstrap_expect", "tls_ca", "tls_certificate", "tls_key")
+"""Fields whose loss is reported, because the agent then forms another cluster or runs unprotected."""
+_KEPT_EMPTY = ("cluster_name", "admin_token", *SECRETS)
+"""Fields for which empty is a value: no name, and secrets that are refused because they protect nothing."""
+_MAY_BE_EMPTY = ("seed_dns", "seed_srv", "seed_file")
+"""Arguments that a script may leave empty on the first member, as in ``--seed-file "$SEEDS"``."""
+_OTHER_NAMES = dict.fromkeys(
+    ("join", "peers", "members", "nodes", "hosts", "seed_nodes", "seed_list"), "seeds"
+)
+"""What other programs call a field."""
+_FLAGS = {"vote": "votes", "set": "settings", "seed": "seeds"}
+"""The fields whose flags have another name."""
+_ONLY_FLAGS = {
+    **dict.fromkeys(("json", "wait", "exit_with_stdin"), "rapid agent"),
+    **dict.fromkeys(("name", "shards", "exact_shards", "oldest", "grace"), "rapid run"),
+    **dict.fromkeys(("timeout", "stuck_after", "patience"), "rapid status"),
+}
+"""The flags that have no field, and their commands."""
+_SERVICE_LINK = re.compile(r"(^|_)(service_host|service_port(_\w+)?|port(_\d+_\w+)?)$")
+"""The variables that Kubernetes sets for a service whose name begins with ``rapid``."""
+
+
+class _Entry(NamedTuple):
+    """The value of a field as one argument, variable or line of the file gives it."""
+
+    field: str
+    value: object
+    source: str
+
+
+def print_warning(text: str) -> None:
+    """Print a warning about the configuration on standard error."""
+    print(f"rapid: warning: {printable(text)}", file=sys.stderr)
+
+
+def configured(
+    arguments: Mapping[str, Any], file: str | None = None, warn: Warn = print_warning
+) -> AgentConfig:
+    """Return the configuration from the arguments (by field), the environment and the file.
+
+    Earlier sources take precedence. The fields of a table are merged one by one, but seeds are only taken
+    from the first source that has any. An empty variable counts as unset. ``warn`` receives a line for each
+    value that is ignored or may mean something else. Raises :class:`SettingsError`, with the field and its
+    source, when a value is invalid.
+    """
+    _warn_of_comments(warn)
+    path = _file_path(file, warn)
+    layers = [
+        [] if path is None else list(_file_entries(path, warn)),
+        list(_variable_entries(warn)),
+        [_Entry(field, value, ARGUMENT) for field, value in arguments.items()],
+    ]
+    layers = _trim_cluster_name(layers)
+    merged: dict[str, _Entry] = {}
+    empty: list[_Entry] = []
+    for layer in layers:
+        entries = []
+        for entry in layer:
+            converted = _convert(entry, warn)
+            entries += [] if converted is None else [converted]
+            empty += [entry] if converted is None else []
+        _merge(merged, entries, warn)
+    for field, _, source in empty:
+        if field in _SAFEGUARDS and not merged.keys() & (SEEDS if field in SEEDS else {field}):
+            effect = "; without seeds this agent forms a cluster of its own" * (field in SEEDS)
+            warn(f"{field} is empty and is ignored ({source}){effect}")
+    if "tls_ca" in merged:
+        for field, _, source in (merged.pop(field) for field in SECRETS if field in merged):
+            warn(f"{field} ({source}) is ignored: tls_ca ({merged['tls_ca'].source}) takes precedence")
+    fields: dict[str, Any] = {field: entry.value for field, entry in merged.items()}
+    return _with_stored_name(AgentConfig(**fields), warn)
+
+
+def configures(variable: str) -> bool:
+    """Whether an agent reads the environment variable with this name."""
+    name = _unprefixed(variable)
+    return name is not None and (name.partition(NESTED)[0] in _FIELDS or name == "config")
+
+
+def written_in(problem: Exception, arguments: Mapping[str, Any], file: str | None = None) -> str:
+    """Return the source of an invalid value: a variable or a file, or "" for an argument.
+
+    ``problem`` is an error from :meth:`AgentConfig.cluster` or :meth:`AgentConfig.admin_at`.
+    """
+    if not isinstance(problem, SettingsError | MetadataError):
+        return ""
+    field = problem.field if isinstance(problem, SettingsError) else "metadata"
+    path = ["settings", field] if field in KINDS else [field]
+    given: Any = arguments
+    for part in path:
+        given = given.get(part) if isinstance(given, Mapping) else None
+    if given is not None:
+        return ""
+    variables = {_unprefixed(name): name for name, value in os.environ.items() if value}
+    return variables.get(NESTED.join(path)) or variables.get(path[0]) or _file_path(file) or ""
+
+
+def _trim_cluster_name(layers: list[list[_Entry]]) -> list[list[_Entry]]:
+    """Apply ``trim_cluster_name``. Text in the file has quotation marks, and was never trimmed."""
+    given = (entry for layer in layers for entry in layer if entry.field == "trim_cluster_name")
+    choices = [choice.value for entry in given if (choice := _convert(entry, lambda _: None))]
+    if choices[-1:] != [True]:
+        return layers
+
+    def read(entry: _Entry) -> _Entry:
+        is_typed = entry.field == "cluster_name" and not isinstance(entry.value, Verbatim)
+        return entry._replace(value=trim(entry.value)) if is_typed and isinstance(entry.value, str) else entry
+
+    return [list(map(read, layer)) for layer in layers]
+
+
+def _with_stored_name(config: AgentConfig, warn: Warn) -> AgentConfig:
+    """Drop the spaces around the cluster name if the state file has it without, as version 0.2.0 wrote it."""
+    trimmed = trim(config.cluster_name)
+    if trimmed == config.cluster_name or not config.state or not Path(config.state).is_file():
+        return config
+    from rapid._member.runtime.state_file import StateFile
+
+    # the member reports a file that cannot be used
+    with suppress(StateFileError), closing(StateFile(config.state)) as file:
+        if file.read_cluster_name() == trimmed:
+            warn(f"cluster_name: using {trimmed!r}, because that is the name stored in {config.state}")
+            return replace(config, cluster_name=trimmed)
+    return config
+
+
+def _convert(entry: _Entry, warn: Warn) -> _Entry | None:
+    """Return the entry with a value of the field's type, or None when it is empty."""
+    field, value, source = entry
+    if field == "settings":
+        return entry._replace(value=_convert_settings(entry))
+    doubts: list[str] = []
+    is_blank = isinstance(value, str) and not unquote(value) and field not in _KEPT_EMPTY
+    try:
+        value = "" if is_blank else _READERS[field](value, doubts)
+    except ValueError as problem:
+        raise SettingsError(field, f"{problem} ({source})") from None
+    is_padded = field == "cluster_name" and isinstance(value, str) and trim(value) != value
+    advice = "; --trim-cluster-name drops it, as 0.2.0 did" * (
+        is_padded and not isinstance(entry.value, Verbatim)
+    )
+    for doubt in doubts:
+        warn(f"{field}: {doubt} ({source}){advice}")
+    if value not in ("", ()) or field in _KEPT_EMPTY:
+        return entry._replace(value=value)
+    if source == ARGUMENT and field not in _MAY_BE_EMPTY:
+        raise SettingsError(field, "the argument is empty; give a value, or leave the argument out")
+    return None
+
+
+def _convert_settings(entry: _Entry) -> dict[str, str | float]:
+    settings, field = {}, "settings"
+    try:
+        for name, value in values.split_settings(entry.value):
+            field = name if entry.source == ARGUMENT else f"settings.{name}"
+            current = deprecated.setting(name)
+            settings[current] = values.read_setting(current, value)
+    except ValueError as problem:
+        raise SettingsError(field, f"{problem} ({entry.source})") from None
+    return settings
+
+
+def _merge(merged: dict[str, _Entry], entries: list[_Entry], warn: Warn) -> None:
+    """Add the entries of a source that takes precedence over those in ``merged``."""
+    if seeds := next((entry for entry in entries if entry.field in SEEDS), None):
+        for old in [merged.pop(field) for field in SEEDS if field in merged]:
+            if old[:2] != seeds[:2]:
+                warn(
+                    f"{old.field} ({old.source}) is ignored: {seeds.field} ({seeds.source}) takes precedence"
+                )
+    if any(entry.field in SECRETS and entry.value for entry in entries):
+        for field in SECRETS:
+            merged.pop(field, None)
+    for entry in entries:
+        before = merged.get(entry.field)
+        if before is not None and isinstance(before.value, dict) and isinstance(entry.value, dict):
+            entry = entry._replace(value=before.value | entry.value)
+        elif before is not None and before.value and entry.value == "":
+            warn(f"{entry.field} is empty ({entry.source}), which overrides the value in {before.source}")
+        merged[entry.field] = entry
+
+
+def _unprefixed(variable: str) -> str | None:
+    """Return the name of a variable without the prefix and in lower case, or None without the prefix."""
+    name = trim(variable).lower()
+    return name[len(PREFIX) :] if name.startswith(PREFIX.lower()) else None
+
+
+def _warn_of_comments(warn: Warn) -> None:
+    for variable, value in sorted(os.environ.items()):
+        # a secret may have a comment; other values may be confidential too, so none is quoted
+        if configures(variable) and _unprefixed(variable) != "secret" and values.ends_in_comment(value):
+            warn(
+                f"{variable} seems to end in a comment, which is read as part of the value; move the comment"
+                " to a line of its own"
+            )
+
+
+def _variable_entries(warn: Warn) -> Iterator[_Entry]:
+    # single keys come last, so that they take precedence over a whole table
+    for variable, value in sorted(os.environ.items(), key=lambda item: (NESTED in item[0], item[0])):
+        name = _unprefixed(variable)
+        if name is None or name == "config":
+            continue
+        field, nested, key = name.partition(NESTED)
+        if field in _FIELDS and not nested:
+            yield _Entry(field, value, variable)
+        elif key and (field == "metadata" or (field == "settings" and unquote(value))):
+            yield _Entry(field, {key: value}, variable)
+        elif unquote(value) and (advice := _advise(name)):
+            warn(f"{variable} is not an option and is ignored; {advice}")
+
+
+def _advise(name: str) -> str | None:
+    """Return what to use in place of an unknown variable, or None if it belongs to another program."""
+    flag = field_name(name)
+    if flag in _ONLY_FLAGS:
+        return f"use the flag --{flag.replace('_', '-')} of '{_ONLY_FLAGS[flag]}'"
+    positive = flag.removeprefix("no_")
+    field = _FLAGS.get(positive, positive)
+    if positive != flag and _READERS.get(field) is values.read_bool:
+        meant = PREFIX + field.upper()
+        return f"did you mean {meant}? It takes the opposite value: {meant}=false turns the option off"
+    near = _FLAGS.get(flag) or _intended_variable(name)
+    return near and f"did you mean {PREFIX}{near.upper()}?"
+
+
+def _intended_variable(name: str) -> str | None:
+    """Return the option that an unknown variable resembles, or None if it belongs to another program."""
+    if _SERVICE_LINK.search(name):
+        return None
+    if name.startswith("metadata_"):
+        return f"metadata{NESTED}{name.removeprefix('metadata').lstrip('_')}"
+    known = {
+        **{field: field for field in (*_FIELDS, "config")},
+        **{
+            form: f"settings{NESTED}{each}"
+            for each in (*KINDS, "base")
+            for form in (each, f"settings_{each}")
+        },
+        **_OTHER_NAMES,
+        **dict.fromkeys(("tls_secret", "shared_secret", "cluster_secret", "secret_key"), "secret"),
+    }
+    near = get_close_matches(name, known, 1, 0.8)
+    return known[near[0]] if near else "seeds" if re.search("seed|peer", name) else None
+
+
+def _file_path(argument: str | None, warn: Warn = lambda _: None) -> str | None:
+    variable = next((value for name, value in os.environ.items() if _unprefixed(name) == "config"), "")
+    doubts = ["the argument is empty and is ignored"] if argument is not None and not trim(argument) else []
+    path = values.read_path(argument or variable, doubts)
+    for doubt in doubts:
+        warn(f"config: {doubt}")
+    return path or None
+
+
+def _file_entries(path: str, warn: Warn) -> Iterator[_Entry]:
+    seen: set[str] = set()
+    written = _load(path)
+    if not written:
+        warn(f"{path} sets no option")
+    for key, value in written.items():
+        field = field_name(key)
+        if field in KINDS:
+            raise SettingsError(key, f"unknown field; it belongs in the table [settings] ({path})")
+        if field not in _FIELDS:
+            raise SettingsError(key, f"unknown field; {values.suggest(field, _FIELDS)} ({path})")
+        if field in seen:
+            raise SettingsError(field, f"given twice, in different spellings ({path})")
+        seen.add(field)
+        if field == "metadata" and isinstance(value, dict):
+            for name in value:
+                if field_name(name) in (*_SAFEGUARDS, *SECRETS, "seed", "cluster_name") and name != "state":
+                    warn(f"{name} is read as metadata; move the option above the first table ({path})")
+        yield _Entry(field, _mark_verbatim(value), path)
+
+
+def _mark_verbatim(value: object) -> object:
+    if isinstance(value, dict):
+        return {key: _mark_verbatim(each) for key, each in value.items()}
+    return Verbatim(value) if isinstance(value, str) else value
+
+
+def _load(path: str) -> dict[str, Any]:
+    import tomllib  # most agents are configured by arguments
+
+    try:
+        with Path(path).open("rb") as file:
+            data = file.read(FILE_LIMIT + 1)
+        if len(data) > FILE_LIMIT:
+            raise ValueError(f"it is larger than {FILE_LIMIT} bytes")
+        text = decode(data)
+    except (OSError, ValueError) as problem:
+        reason = problem.strerror if isinstance(problem, OSError) else problem
+        raise SettingsError("config", f"cannot read {path}: {reason}") from None
+    try:
+        # as written, so that the version 1.10 does not become 1.1
+        return tomllib.loads(text, parse_float=str)
+    except (ValueError, RecursionError) as problem:
+        raise SettingsError("config", f"{path} is not valid TOML: {problem}{_hint(text, problem)}") from None
+
+
+def _hint(text: str, problem: Exception) -> str:
+    """Return the likely cause of a syntax error, without quoting the line, which may hold a secret."""
+    found = re.search(r"at line (\d+)", str(problem))
+    line = text.split("\n")[int(found[1]) - 1] if found else text.rstrip("\n").rpartition("\n")[2]
+    for pattern, hint in (
+        (r"[\u201c\u201d\u2018\u2019]", "replace the typographic quotation marks with straight ones"),
+        (r"[\u00a0\u200b\ufeff]", "the line contains an invisible character, such as a no-break space"),
+        (r"^\s*```", "remove the Markdown fence around the file"),
+        (r'".*\\', "write a path with backslashes in single quotation marks"),
+        (r"^\s*[\w-]+\s*:", "write NAME = VALUE, not NAME: VALUE"),
+        (r"""=\s*\[?\s*(?!true\b|false\b|[\d.]+\s*$)[^\s"'\[{]""", "put text in quotation marks"),
+    ):
+        if re.search(pattern, line):
+            return f"; {hint}"
+    return ""

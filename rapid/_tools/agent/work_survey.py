@@ -1,0 +1,85 @@
+"""Asks the members for their work on behalf of any number of clients."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import asdict
+from typing import Any
+
+from rapid._base.concurrency.originals import RLock
+from rapid.overlay.bounded import BoundedDict
+from rapid.overlay.member import Endpoint
+from rapid.protocol.lease.offers import Offer
+from rapid.views.view import View
+from rapid.views.work_status import WorkStatus
+
+REUSED = 1.0
+"""Seconds for which an answer serves further clients, unless the view changes."""
+ABANDONED = 100
+"""The most blocks without a worker that are remembered, the latest."""
+
+Survey = Callable[[], Awaitable[Mapping[Endpoint, tuple[WorkStatus, ...] | None]]]
+
+
+class Workers:
+    """Remembers the blocks whose last worker has gone, of which a view says nothing. Thread-safe."""
+
+    def __init__(self) -> None:
+        self.view: View | None = None
+        self._lock = RLock()
+        self._offered: dict[tuple[str, str], Endpoint] = {}
+        self._abandoned = BoundedDict[tuple[str, str], dict[str, Any]](ABANDONED)
+
+    @property
+    def abandoned(self) -> list[dict[str, Any]]:
+        """Each such block with its last worker, and the time at which that went."""
+        with self._lock:
+            return [self._abandoned[key] for key in sorted(self._abandoned)]
+
+    def follow(self, view: View) -> None:
+        """Take the next view."""
+        with self._lock:
+            self.view, before, self._offered = view, self._offered, {}
+            for endpoint, offers in view.offers.items():
+                self.add(endpoint, offers)
+            for (kind, name), endpoint in before.items():
+                if (kind, name) not in self._offered:
+                    block = {"kind": kind, "name": name, "endpoint": str(endpoint), "t": time.time()}
+                    self._abandoned[kind, name] = block
+
+    def add(self, endpoint: Endpoint, blocks: Iterable[Offer | WorkStatus]) -> None:
+        """Record that a member is in these blocks."""
+        with self._lock:
+            for block in (one for one in blocks if one.kind != "locks"):  # views name only their singleton
+                self._offered[block.kind, block.name] = endpoint
+                self._abandoned.pop((block.kind, block.name), None)
+
+
+class WorkSurvey:
+    """Runs one survey at a time, so that open pages do not multiply the requests to the members."""
+
+    def __init__(self, survey: Survey, workers: Workers) -> None:
+        self._workers = workers
+        self._survey = survey
+        self._lock = asyncio.Lock()
+        self._view: View | None = None
+        self._expires = 0.0
+        self._answer: dict[str, Any] = {}
+
+    async def read(self, view: View) -> dict[str, Any]:
+        """Return the blocks of each member that offers work; None for a member that did not answer."""
+        clock = asyncio.get_running_loop().time
+        async with self._lock:
+            if view is not self._view or clock() >= self._expires:
+                found = await self._survey()
+                self._answer = {
+                    str(endpoint): None if blocks is None else [asdict(block) for block in blocks]
+                    for endpoint, blocks in found.items()
+                }
+                if view is self._workers.view:  # an older answer would revive work that has gone since
+                    for endpoint, blocks in found.items():
+                        self._workers.add(endpoint, blocks or ())
+                self._view, self._expires = view, clock() + REUSED
+            return self._answer

@@ -1,0 +1,128 @@
+"""The two large figures that open a report on a bootstrap. Each has one panel, to suit a narrow window."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from statistics import median
+from textwrap import fill
+from typing import TYPE_CHECKING, Any
+
+from rapid._tools.bench.experiments import START
+from rapid._tools.bench.plots import (
+    MARKERS,
+    WIDE,
+    Plot,
+    choose_style,
+    create_figure,
+    find_time,
+    mark_label,
+    measure_length,
+    name_case,
+    render_svg,
+    trace_sizes,
+)
+from rapid._tools.bench.results import BEGIN
+from rapid._tools.bench.sections import Cell, Section
+from rapid._tools.bench.store import OK
+from rapid._tools.bench.tables import format_number
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+_TIME = "bootstrap_seconds"
+_WIDTH, _HEIGHT, _LINE = 7.0, 4.0, 0.26
+"""The inches of a figure without its legend, and those of a line of the legend."""
+_ARROW: dict[str, Any] = {"marker": r"$\uparrow$", "markersize": 16, "linestyle": "none"}
+_FONT = 13
+_LETTERS = 62
+"""How many letters of that size fit on a line."""
+
+
+def plot_answer(section: Section) -> Iterator[Plot]:
+    """Yield the bootstrap time by size, and the sizes that members saw. Other experiments have neither."""
+    if section.conditions.experiment not in START:
+        return
+    if timed := [cell for cell in section.cells if cell.column(_TIME) or cell.waits]:
+        yield _plot_times(section, timed)
+    begin = BEGIN[section.conditions.experiment]
+    if begun := [c for c in section.cells if any(run.is_real and run.at(begin) for run in c.counted)]:
+        largest = max(cell.nodes for cell in begun)
+        yield _plot_sizes(section, [cell for cell in begun if cell.nodes == largest], begin)
+
+
+def _plot_times(section: Section, cells: list[Cell]) -> Plot:
+    figure = create_figure(_WIDTH, _HEIGHT)
+    panel, legend = figure.subplots(), dict[str, Any]()
+    sizes, labels = sorted({cell.nodes for cell in cells}), list(dict.fromkeys(cell.label for cell in cells))
+    width = max(2.0, sizes[-1] / sizes[0])
+    for number, label in enumerate(labels):
+        series = [cell for cell in cells if cell.label == label]
+        style = choose_style(section, series[0])
+        style.update(marker=MARKERS[number % len(MARKERS)], markersize=8)
+        # the series stand side by side, so that equal times stay visible
+        shift = width ** (min(0.02, 0.15 / len(labels)) * (number - (len(labels) - 1) / 2))
+        times = {cell.nodes * shift: cell.column(_TIME) for cell in series if cell.column(_TIME)}
+        line = panel.plot(list(times), list(map(median, times.values())), linewidth=2, **style)[0]
+        legend[mark_label(label, cells)] = line
+        for place, seconds in times.items():
+            panel.vlines(place, min(seconds), max(seconds), color=style["color"])
+        for cell in (cell for cell in series if cell.waits):
+            panel.plot(cell.nodes * shift, min(cell.waits), color=style["color"], **_ARROW)
+    if any(cell.waits for cell in cells):
+        legend["timed out: it takes longer than this"] = panel.plot([], [], color="0.3", **_ARROW)[0]
+    panel.set_xscale("log")
+    panel.set_xticks(sizes, [f"{size:,}" for size in sizes])
+    panel.set_xlim(sizes[0] / width**0.12, sizes[-1] * width**0.12)
+    shown = [seconds for cell in cells for seconds in (*cell.column(_TIME), *cell.waits)]
+    if is_wide := max(shown) > WIDE * min(shown) > 0:
+        panel.set(yscale="log", ylim=(min(shown) / 1.5, max(shown) * 1.8))
+        panel.locator_params(axis="y", subs=(1, 2, 5))
+        panel.yaxis.set_major_formatter(lambda seconds, _: f"{seconds:g}")
+    else:
+        panel.set_ylim(0, 1.12 * max(shown) or 1)
+    panel.minorticks_off()
+    _finish(figure, panel, section, legend, "members", "seconds until all see all")
+    caption = (
+        "Bootstrap time by size; lower is better. Points are medians of the successful runs, with a line from"
+        f" minimum to maximum; {section.number_of_runs()} of each, {section.failed()} failed in all."
+    )
+    return Plot(render_svg(figure), caption + " Both axes are logarithmic." * is_wide, "time")
+
+
+def _plot_sizes(section: Section, cells: list[Cell], begin: str) -> Plot:
+    figure = create_figure(_WIDTH, _HEIGHT)
+    panel, legend, nodes = figure.subplots(), dict[str, Any](), cells[0].nodes
+    runs = [next(run for run in (*cell.used, *cell.counted) if run.at(begin)) for cell in cells]
+    end = 1.05 * max(measure_length(run, begin) for run in runs)
+    # the first series comes last, so that no other hides it
+    for cell, run in reversed(list(zip(cells, runs, strict=True))):
+        color, zero = choose_style(section, cell)["color"], find_time(run, begin)
+        last = end if run.outcome == OK else measure_length(run, begin)
+        for process in run.members():
+            times, sizes = trace_sizes(process, zero, 0.0, last, joins=True)
+            panel.step(times, sizes, where="post", color=color, alpha=max(0.08, nodes**-0.5), rasterized=True)
+        seen = format_number(len(run.sizes(zero) | {1}))
+        label = f"{cell.label}: {seen} distinct sizes" + ", failed" * (run.outcome != OK)
+        legend = {label: panel.plot([], [], color=color, linewidth=3)[0]} | legend
+    panel.set(xlim=(0, end), ylim=(0, 1.05 * nodes))
+    panel.locator_params(axis="y", integer=True)
+    _finish(figure, panel, section, legend, "seconds", "members in the view")
+    caption = (
+        f"The sizes that {nodes:,} members saw over time, with a line for each member. Fewer steps mean a"
+        " more stable view. It shows one run of each series: the first successful one, or else a failed one."
+    )
+    return Plot(render_svg(figure), caption, "steps")
+
+
+def _finish(figure: Figure, panel: Axes, section: Section, legend: Mapping[str, Any], x: str, y: str) -> None:
+    title = section.qualify(name_case(section.cells[0].runs[0]))
+    figure.suptitle(fill(title, _LETTERS), fontsize=_FONT, parse_math=False)
+    panel.set_xlabel(x, fontsize=_FONT)
+    panel.set_ylabel(y, fontsize=_FONT)
+    panel.tick_params(labelsize=_FONT)
+    panel.grid(axis="y", color="0.9")
+    panel.spines[["top", "right"]].set_visible(False)
+    labels = [fill(label, _LETTERS - 6) for label in legend]
+    figure.set_size_inches(_WIDTH, _HEIGHT + _LINE * sum(1 + label.count("\n") for label in labels))
+    figure.legend(legend.values(), labels, loc="outside lower center", fontsize=_FONT, frameon=False)

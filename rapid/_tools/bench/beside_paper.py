@@ -1,0 +1,226 @@
+"""The part of the report that puts large clusters beside the paper's results and the model's predictions."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from statistics import median
+
+from rapid._tools.bench import published
+from rapid._tools.bench.experiments import COLD, count_victims
+from rapid._tools.bench.phases import split_sequences
+from rapid._tools.bench.plots import (
+    Plot,
+    add_legend,
+    add_title,
+    create_figure,
+    mark_label,
+    plot_view_sizes,
+    render_svg,
+)
+from rapid._tools.bench.results import BEGIN
+from rapid._tools.bench.runs import Run
+from rapid._tools.bench.sections import Cell, Section, sections
+from rapid._tools.bench.store import OK
+from rapid._tools.bench.tables import NOTHING, find_title, spread
+from rapid._tools.bench.virtual import CAVEATS, MODELS, SIMULATED
+
+INTRODUCTION = (
+    "The paper is Suresh et al., Stable and Consistent Membership at Scale with Rapid, USENIX ATC 2018."
+    " A tilde marks a value that was read off a chart. The model is one simulation of the same run, with the"
+    f" same settings and number of cores. {CAVEATS[MODELS['rapid']]} Measured times"
+    " are real seconds. Slowed timers stretch waiting but not computing, so they cost gossip more time than"
+    " Rapid, and a time divided by the factor is not that of an unslowed cluster."
+)
+_MIXED = "bootstrap, warm unless labelled"
+_SMALLEST = min(published.SIZES)
+
+
+@dataclass(frozen=True, slots=True)
+class Exhibit:
+    """A table with its header as the first row, and functions that draw its figures."""
+
+    title: str
+    text: str
+    table: Sequence[Sequence[str]]
+    plots: Sequence[Callable[[], Plot]] = ()
+
+
+def list_exhibits(runs: Iterable[Run]) -> Iterator[Exhibit]:
+    """Yield the paper's exhibits for each commit, machine and layout that has runs to put beside them."""
+    described = None
+    for section in sections(_select(runs), compare_commits=False):
+        if not (cells := _list_measured(section)):
+            continue
+        run = cells[0].runs[0]
+        if (setup := _describe_setup(run)) != described:
+            yield (described := setup)
+        for exhibit in _bootstrap(section) if run.experiment == "bootstrap" else _crash(section):
+            yield replace(exhibit, title=section.qualify(run.layout.annotate(exhibit.title)))
+
+
+def _select(runs: Iterable[Run]) -> Iterator[Run]:
+    """Yield the runs of large clusters, and of the sizes at which a bootstrap was spread."""
+    runs = [run for run in split_sequences(runs) if run.counts and run.moments and run.system != SIMULATED]
+    spread = {run.nodes for run in runs if run.spread}
+    for run in runs:
+        is_large = run.nodes >= _SMALLEST or not run.layout.is_plain
+        if run.experiment in ("bootstrap", COLD) and (is_large or run.nodes in spread):
+            yield _as_series(run)
+        elif run.experiment == "crash" and is_large:
+            yield run
+
+
+def _as_series(run: Run) -> Run:
+    """Move the way in which a bootstrap started into its label, so that one table can show all ways.
+
+    It loses the options that apply only after it.
+    """
+    notes = ["cold"] * (run.experiment == COLD) + [f"spread over {run.spread:g} s"] * bool(run.spread)
+    return replace(
+        run,
+        experiment="bootstrap",
+        variant=f"{run.variant} ({', '.join(notes)})".strip() if notes else run.variant,
+        options=json.dumps(run.layout.as_options()),
+        moments=[replace(one, name="released") if one.name == BEGIN[COLD] else one for one in run.moments],
+    )
+
+
+def _describe_setup(run: Run) -> Exhibit:
+    layout = run.layout
+    sharing = f"up to {layout.members_per_process}, each with its own port, connections and caches"
+    table = [
+        ("", "here", "paper"),
+        ("machines", run.origin.machine, "100 virtual machines, 200 cores"),
+        ("members in a process", sharing if layout.members_per_process > 1 else "1", "1"),
+        (
+            "timers",
+            "defaults, or as labelled" + f", times {layout.slow:g}, in every system" * (layout.slow != 1),
+            "defaults",
+        ),
+        ("Rapid runs on", run.origin.python, "Java"),
+        (
+            "the joiners",
+            "warm: they listen already, and are released at once, unless a label says otherwise",
+            "cold: they start 10 s after the seed",
+        ),
+        ("sizes are recorded", "at every change", "once a second"),
+        ("few voters", "five of the members", "Rapid-C, a separate ensemble"),
+        ("Rapid detects a crash", "sooner if connections are refused", "when 4 of the last 10 probes failed"),
+    ]
+    return Exhibit(layout.annotate("Set-up"), f"Commit {run.origin.code}.", table)
+
+
+def _bootstrap(section: Section) -> Iterator[Exhibit]:
+    yield Exhibit(
+        "Figure 5: bootstrap time by size",
+        "Medians of the successful runs, with minimum and maximum.",
+        _tabulate(section, bootstrap_seconds=published.BOOTSTRAP),
+        [partial(_plot_times, section)],
+    )
+    yield Exhibit(
+        "Figure 7 and table 1: the sizes that members see",
+        "In the paper, Rapid reaches the full size in a few steps, and Memberlist passes through most sizes."
+        " Its processes start one after another, which adds sizes; 'rapid bench run --spread' imitates that.",
+        _tabulate(section, bootstrap_sizes=published.SIZES),
+        list(_list_traces(section)),
+    )
+
+
+def _crash(section: Section) -> Iterator[Exhibit]:
+    options = json.loads(section.conditions.options)
+    cases = ", ".join(f"{count_victims(nodes, options)} of {nodes}" for nodes in section.sizes())
+    yield Exhibit(
+        "Figure 8: simultaneous crashes",
+        f"Here {cases} members are killed. In the paper 10 of 1000 fail, and Rapid removes them in one view.",
+        _tabulate(section, crash_views=published.VIEWS, crash_seconds=published.CRASH),
+        list(_list_traces(section)),
+    )
+
+
+def _list_measured(section: Section) -> list[Cell]:
+    return [cell for cell in section.cells if cell.runs[0].system not in MODELS.values()]
+
+
+def _find_model(section: Section, cell: Cell) -> Cell | None:
+    wanted = MODELS.get(cell.runs[0].system), cell.runs[0].variant, cell.nodes
+    found = (one for one in section.cells if (one.runs[0].system, one.runs[0].variant, one.nodes) == wanted)
+    return next(found, None)
+
+
+def _tabulate(section: Section, **quantities: published.Published) -> list[list[str]]:
+    rows = [["system", "N", "runs", "quantity", "measured", "model, simulated", "paper"]]
+    for name, values in quantities.items():
+        for cell in _list_measured(section):
+            results = (_format_result(each, name) for each in (cell, _find_model(section, cell)))
+            quoted = published.quote(values, cell.runs[0].system, cell.nodes)
+            rows.append([cell.label, str(cell.nodes), cell.tally, find_title(name), *results, quoted])
+    return rows
+
+
+def _format_result(cell: Cell | None, name: str) -> str:
+    """Return the median or, if no run succeeded, how far the first one got."""
+    if cell is None:
+        return NOTHING
+    if not cell.column(name) and (problems := [run.problem for run in cell.runs if run.problem]):
+        return problems[0].splitlines()[0]
+    return spread(cell.column(name))
+
+
+def _list_traces(section: Section) -> Iterator[Callable[[], Plot]]:
+    """Yield a figure for each of the paper's sizes, or else for the largest."""
+    begin = BEGIN[section.conditions.experiment]
+    for nodes in [size for size in section.sizes() if size >= _SMALLEST] or section.sizes()[-1:]:
+        begun = ([run for run in cell.runs if run.at(begin)] for cell in section.cells if cell.nodes == nodes)
+        if shown := [min(runs, key=lambda run: run.outcome != OK) for runs in begun if runs]:
+            title = _MIXED if shown[0].experiment == "bootstrap" else shown[0].experiment
+            yield partial(plot_view_sizes, shown, begin, section.qualify(shown[0].layout.annotate(title)))
+
+
+def _plot_times(section: Section) -> Plot:
+    """Plot a bar for each system and size, with marks for the model and the paper."""
+    figure, cells = create_figure(8.0, 3.6), _list_measured(section)
+    panel, sizes, labels = figure.subplots(), section.sizes(), list(dict.fromkeys(c.label for c in cells))
+    width = 0.8 / len(labels)
+    marks: dict[tuple[str, str], list[tuple[float, float]]] = {}
+    legend: dict[str, object] = {}
+    for cell in cells:
+        number = labels.index(cell.label)
+        place = sizes.index(cell.nodes) + (number + 0.5) * width - 0.4
+        times = cell.column("bootstrap_seconds")
+        height = median(times) if times else _measure_wait(cell.runs[0])
+        bar = panel.bar(place, height, 0.9 * width, color=f"C{number}", alpha=0.8 if times else 0.3)
+        if (marked := mark_label(cell.label, cells)) not in legend or times:
+            legend[marked] = bar
+        if times:
+            panel.vlines(place, min(times), max(times), color="0.2")
+        else:
+            panel.bar_label(bar, ["not formed"], fontsize="small", rotation=90, label_type="center")
+        if (model := _find_model(section, cell)) and (predicted := model.column("bootstrap_seconds")):
+            marks.setdefault(("model, simulated", "o"), []).append((place - width / 5, median(predicted)))
+        index, row = (
+            published.find_counterpart(cell.runs[0].system),
+            published.BOOTSTRAP_SECONDS.get(cell.nodes),
+        )
+        if index is not None and row:
+            marks.setdefault(("paper: 200 cores, not slowed", "D"), []).append(
+                (place + width / 5, row[index])
+            )
+    for (label, marker), points in marks.items():
+        face = "white" if marker == "o" else "black"
+        (legend[label],) = panel.plot(*zip(*points, strict=True), marker, color="black", markerfacecolor=face)
+    panel.set_xticks(range(len(sizes)), [f"N = {size}" for size in sizes])
+    panel.set(ylabel=find_title("bootstrap_seconds"), xlim=(-0.6, len(sizes) - 0.4))
+    add_title(figure, section.qualify(cells[0].runs[0].layout.annotate(_MIXED)))
+    add_legend(figure, legend)
+    caption = (
+        "Bars are medians, with a line from minimum to maximum. A pale bar ends where its run was given up."
+    )
+    return Plot(render_svg(figure), caption, "bootstrap")
+
+
+def _measure_wait(run: Run) -> float:
+    released = run.at("released")
+    return run.moments[-1].at - released.at if released else 0.0

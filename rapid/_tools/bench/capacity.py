@@ -1,0 +1,81 @@
+"""Estimates what a run needs of this machine, and chooses a layout with which it fits."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from rapid._tools.bench.addresses import PORTS
+from rapid._tools.bench.experiments import count_victims
+from rapid._tools.bench.layout import Layout
+from rapid._tools.bench.machine import Machine
+from rapid._tools.bench.peers import Peer, named
+from rapid._tools.bench.store import Plan
+from rapid.errors import RapidError
+
+CROWDED = Layout(members_per_process=50, slow=10.0)
+"""The default for a cluster that this machine cannot run as separate processes."""
+_ALWAYS_SEPARATE = 500
+_PER_CORE = 250
+"""The idle probes of this many members need more time than a core has."""
+_PER_CHILD, _SPARE = 3, 10
+"""The descriptors that the harness holds for each process, and those that any process has anyway."""
+
+
+class CapacityError(RapidError):
+    """A run cannot fit this machine. ``resource`` is memory, descriptors or ports."""
+
+    def __init__(self, resource: str, message: str) -> None:
+        super().__init__(message)
+        self.resource = resource
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """The bytes of memory, and the descriptors in all processes and in the one with the most."""
+
+    processes: int
+    memory: float
+    descriptors: int
+    most_descriptors: int
+
+    def __str__(self) -> str:
+        return (
+            f"{self.processes:,} processes, about {self.memory / 1e9:.2f} GB of memory and"
+            f" {self.descriptors:,} descriptors, up to {self.most_descriptors:,} in one process"
+        )
+
+
+def choose_layout(nodes: int, peers: Sequence[Peer], machine: Machine) -> Layout:
+    """Return the default layout, which is the same for all peers and does not depend on other programs."""
+    if nodes <= _ALWAYS_SEPARATE:
+        return Layout()
+    fits = all(estimate(peer, nodes, Layout()).memory <= machine.memory for peer in peers)
+    return Layout() if fits and nodes < _PER_CORE * machine.cores else CROWDED
+
+
+def estimate(peer: Peer, nodes: int, layout: Layout, victims: int = 0) -> Needs:
+    """Return what one cluster needs."""
+    groups, cost = layout.divide(nodes, peer.voters, victims), peer.footprint
+    memory = len(groups) * cost.process + nodes * (cost.member + nodes * cost.entry)
+    each, harness = min(cost.descriptors, 2 * nodes), _PER_CHILD * len(groups)
+    # all joiners connect to the seed at once
+    most = max(harness, nodes + each, each * max(map(len, groups))) + _SPARE
+    return Needs(len(groups), memory, harness + nodes * (each + 1) + _SPARE * len(groups), most)
+
+
+def require_room(plan: Plan, machine: Machine) -> str:
+    """Return a line that says what the run needs. Raises :class:`CapacityError` if it cannot fit."""
+    what = plan.layout.annotate(f"a cluster of {plan.nodes} {plan.system}")
+    if plan.nodes > len(PORTS):
+        raise CapacityError("ports", f"{what} needs more than the {len(PORTS):,} ports; lower --nodes")
+    peer = named(plan.system)
+    needs = estimate(peer, plan.nodes, plan.layout, count_victims(plan.nodes, dict(plan.options)))
+    line = f"{what} needs {needs}"
+    if needs.memory > machine.available:
+        remedy = "lower --nodes" + ", or raise --members-per-process" * peer.has_groups
+        raise CapacityError("memory", f"{line}, but {machine.available / 1e9:.2f} GB are available; {remedy}")
+    if needs.most_descriptors > machine.descriptors:
+        remedy = "raise it (ulimit -Hn), or change --nodes or --members-per-process"
+        raise CapacityError("descriptors", f"{line}, but the limit is {machine.descriptors:,}; {remedy}")
+    return line

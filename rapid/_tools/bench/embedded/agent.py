@@ -1,0 +1,50 @@
+"""A plain program, without tuning, with the options and output that the harness expects of a peer."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import signal
+
+import rapid
+import rapid.discovery  # start() imports it lazily, and import time must not count as join time
+from rapid._tools.bench.embedded.contract import begin, create_member_parser, print_event
+from rapid._tools.bench.embedded.settings import describe_member, parse_changes
+
+
+def main() -> None:
+    """Run the program until SIGTERM or SIGINT, at which it leaves its cluster."""
+    options = _parse_options()
+    # a shell may start a background process with SIGINT ignored, and asyncio would keep that
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    settings = rapid.Settings.lan(**{"join_timeout": options.join_timeout, **parse_changes(options.set)})
+    cluster = rapid.Cluster(options.listen, seeds=options.seed, votes=not options.no_vote, settings=settings)
+    try:
+        asyncio.run(cluster.bind())  # before the clock starts, as the other libraries do
+        print_event("listening", **describe_member(cluster.settings))
+        begin(options)
+        asyncio.run(_follow(cluster, with_members=not options.no_members))
+    except KeyboardInterrupt:
+        pass
+
+
+def _parse_options() -> argparse.Namespace:
+    parser = create_member_parser("One member of a Rapid cluster in a plain program.")
+    parser.add_argument("--join-timeout", type=float, default=30.0, metavar="SECONDS")
+    parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="change a setting")
+    parser.add_argument("--no-vote", action="store_true", help="take no part in the agreement on views")
+    return parser.parse_args()
+
+
+async def _follow(cluster: rapid.Cluster, *, with_members: bool) -> None:
+    async with cluster:
+        async for change in cluster.changes():
+            if isinstance(change, rapid.ViewChange | rapid.ViewGap):
+                view = change.view
+                listed = {"members": sorted(map(str, view.endpoints))} if with_members else {}
+                print_event("view", size=view.size, **listed)
+
+
+if __name__ == "__main__":
+    main()

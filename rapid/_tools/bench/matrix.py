@@ -1,0 +1,127 @@
+"""Plans the runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import product
+from typing import NamedTuple
+
+from rapid._tools.bench import prediction, simulated
+from rapid._tools.bench.experiments import EXPERIMENTS, FORMING, list_phases
+from rapid._tools.bench.layout import Layout
+from rapid._tools.bench.peers import Peer, named
+from rapid._tools.bench.store import Plan
+from rapid._tools.bench.sweep import Variant
+from rapid._tools.bench.virtual import MODELS, SIMULATED
+
+PAUSES = {"settle": 5.0, "window": 60.0}
+"""The default seconds with the default timers. They are meant as a number of probes."""
+
+
+class _Series(NamedTuple):
+    system: str
+    version: str
+    variant: Variant
+    is_baseline: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Matrix:
+    """The combinations to run, each ``runs`` times; ``sizes`` with processes, ``simulated`` without.
+
+    A pause that is not among the ``options`` follows the timers of the members.
+    """
+
+    experiments: Sequence[str]
+    peers: Sequence[Peer]
+    sizes: Sequence[int]
+    simulated: Sequence[int]
+    runs: int
+    options: Mapping[str, float]
+    limit: float | None
+    layouts: Mapping[int, Layout] = field(default_factory=dict)
+    """By size. Other sizes have the plain layout."""
+    predicts: bool = False
+    """Whether the model predicts the runs whose layout is not plain."""
+    variants: Sequence[Variant] = (Variant(),)
+    baseline: str | None = None
+    """The version of the package that runs in turn with the measured one."""
+
+    def plans(self) -> Iterator[Plan]:
+        """Yield the runs in order. The series take turns, so that load on the machine affects all alike.
+
+        Every other round is reversed, so that no series always comes first. Simulated runs come last, so that
+        they disturb no process.
+        """
+        numbers, series = range(1, self.runs + 1), list(self._list_series())
+        for experiment, nodes, number in product(self.experiments, self.sizes, numbers):
+            for one in series if number % 2 else reversed(series):
+                yield self._plan(experiment, one, nodes, number)
+        version = named("rapid").version
+        yield from dict.fromkeys(self._simulations(version))
+        if self.predicts:
+            yield from self._predictions(version)
+
+    def list_warnings(self) -> Iterator[str]:
+        """Yield the ways in which the plans differ from what the options suggest."""
+        phases = dict.fromkeys(phase for name in self.experiments for phase in list_phases(name))
+        if self.simulated and (left := [name for name in phases if name not in simulated.EXPERIMENTS]):
+            yield f"--simulated leaves out {', '.join(left)}; it is for {', '.join(simulated.EXPERIMENTS)}"
+        used = {option for name in self.experiments for option in EXPERIMENTS[name].options}
+        pauses = [f"--{name}" for name in PAUSES if name in used and name not in self.options]
+        if pauses and self._pace > 1 and len(self.variants) > 1:
+            yield (
+                f"all variants pause {self._pace:g} times as long as usual, for the longest probe_interval;"
+                f" give {' and '.join(pauses)} to share runs with a sweep of other values"
+            )
+
+    @property
+    def _pace(self) -> float:
+        """The factor of the default pauses. All variants pause alike, or they could not be compared."""
+        return float(max(1.0, *(variant.changes.get("probe_interval", 1.0) for variant in self.variants)))
+
+    def _simulations(self, version: str) -> Iterator[Plan]:
+        """Simulate each phase alone, with the options of its sequence, so that both share a table."""
+        for experiment, nodes, number, variant in product(
+            self.experiments, self.simulated, range(1, self.runs + 1), self.variants
+        ):
+            plan = self._plan(experiment, _Series(SIMULATED, version, variant), nodes, number)
+            for phase in list_phases(experiment):
+                if phase in simulated.EXPERIMENTS:
+                    yield replace(plan, experiment=phase)
+
+    def _list_series(self) -> Iterator[_Series]:
+        for peer in self.peers:
+            for variant in self.variants if peer.takes_settings else [Variant()]:
+                if peer.module and self.baseline is not None:
+                    yield _Series(peer.name, self.baseline, variant, is_baseline=True)
+                yield _Series(peer.name, peer.version, variant)
+
+    def _predictions(self, version: str) -> Iterator[Plan]:
+        models = dict.fromkeys(MODELS[peer.name] for peer in self.peers if peer.module)
+        for experiment, nodes, model, variant in product(self.experiments, self.sizes, models, self.variants):
+            plan = self._plan(experiment, _Series(model, version, variant), nodes, 1)
+            if experiment in prediction.EXPERIMENTS and not plan.layout.is_plain:
+                yield plan
+
+    def _plan(self, experiment: str, series: _Series, nodes: int, number: int) -> Plan:
+        layout = Layout() if series.system == SIMULATED else self.layouts.get(nodes, Layout())
+        given = {name: usual * layout.slow * self._pace for name, usual in PAUSES.items()} | {**self.options}
+        options = {name: given[name] for name in EXPERIMENTS[experiment].options}
+        if "fraction" in options and "kill" in given:
+            del options["fraction"]
+            options["kill"] = given["kill"]
+        if experiment in FORMING and "spread" in given:
+            options["spread"] = given["spread"]
+        return Plan(
+            experiment,
+            series.system,
+            series.version,
+            nodes,
+            number,
+            tuple((options | layout.as_options()).items()),
+            str(series.variant),
+            tuple(series.variant.changes.items()),
+            series.is_baseline,
+        )

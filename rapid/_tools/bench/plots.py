@@ -1,0 +1,302 @@
+"""The figures of a section, as SVG. matplotlib is imported only when one is made."""
+
+from __future__ import annotations
+
+import io
+import statistics
+from collections.abc import Iterator, Mapping, Sequence
+from textwrap import fill
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from rapid._tools.bench.experiments import COLD, NOISE, START
+from rapid._tools.bench.results import BEGIN, FAULTS, is_disturbed
+from rapid._tools.bench.runs import Process, Run
+from rapid._tools.bench.sections import Cell, Section, list_caveats
+from rapid._tools.bench.store import OK
+from rapid._tools.bench.tables import find_title
+from rapid._tools.bench.trial import FAULTY
+from rapid.errors import MissingExtraError
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+
+class Plot(NamedTuple):
+    """A figure, its caption, and a name for its file."""
+
+    svg: str
+    caption: str
+    name: str
+
+
+TIMES_OF = {
+    "bootstrap": "seconds from the release of all joiners to a process's first view of all",
+    COLD: "seconds from the start of the first process to a process's first view of all",
+    "freeze": "seconds from the silence to a survivor's first view of the right size",
+    "crash": "seconds from the kill to a survivor's first view of the right size",
+    **dict.fromkeys(FAULTS, "seconds from the beginning of the fault until another removed the faulty one"),
+}
+OVER_SIZES = {
+    "bootstrap": ("bootstrap_seconds", "bootstrap_sizes"),
+    COLD: ("bootstrap_seconds", "cpu_seconds"),
+    "crash": ("crash_seconds", "crash_views"),
+    "freeze": ("crash_seconds", "crash_views"),
+    "idle": ("idle_cpu", "idle_bytes", "pss_mb"),
+    "churn": ("restart_seconds", "restart_views"),
+    **dict.fromkeys(FAULTS, ("removed_by", "fault_views", "healthy_removals")),
+    **dict.fromkeys(NOISE, ("healthy_removed", "repair_seconds")),
+}
+_EVENTS = {
+    "bootstrap": "the joiners could begin",
+    COLD: "the first process started",
+    "crash": "the kill",
+    "freeze": "the freeze",
+    "churn": "the first restart",
+}
+WIDE = 20
+"""The ratio of the largest to the smallest time above which the axis is logarithmic."""
+MARKERS = "os^Dv"
+_LETTER = 0.075
+"""The inches of a letter in a legend."""
+
+
+def plots(section: Section) -> Iterator[Plot]:
+    """Yield every figure for which the section has data."""
+    if not section.sizes():
+        return
+    experiment = section.conditions.experiment
+    if experiment in TIMES_OF and any(time is not None for cell in section.cells for time in cell.times):
+        yield _distributions(section, TIMES_OF[experiment])
+    if any(cell.column(name) for cell in section.cells for name in OVER_SIZES.get(experiment, ())):
+        yield _over_sizes(section, OVER_SIZES[experiment])
+    if experiment in BEGIN and (shown := list(_first_runs(section))):
+        yield plot_view_sizes(shown, BEGIN[experiment], section.qualify(name_case(shown[0])))
+
+
+def _distributions(section: Section, what: str) -> Plot:
+    """Plot the share of processes that have the view over time, with one panel per size."""
+    cells = [cell for cell in section.cells if cell.times]
+    # simulated sizes far beyond those of processes would need panels of their own
+    real = sorted({cell.nodes for cell in cells if any(run.is_real for run in cell.counted)})
+    real = real or sorted({cell.nodes for cell in cells})
+    figure, lines = create_figure(max(6.0, 3.2 * len(real)), 3.2), {}
+    panels = figure.subplots(1, len(real), sharey=True, squeeze=False)[0]
+    cells = [cell for cell in cells if cell.nodes in real]
+    for panel, nodes in zip(panels, real, strict=True):
+        shown = [cell for cell in cells if cell.nodes == nodes]
+        for cell in shown:
+            times = cell.times
+            reached = sorted(time for time in times if time is not None)
+            shares = [(count + 1) / len(times) for count in range(len(reached))]
+            style = choose_style(section, cell)
+            (lines[cell.label],) = panel.step([0.0, *reached], [0.0, *shares], where="post", **style)
+        _time_axis(panel, [time for cell in shown for time in cell.times if time is not None])
+        panel.set(title=f"N = {nodes}", xlabel="seconds", ylim=(0, 1.02))
+    panels[0].set_ylabel("share of the members")
+    _finish(figure, section, cells, lines)
+    sizes = ", ".join(map(str, real))
+    caption = f"Distribution of the {what}; N = {sizes}; {section.number_of_runs()} of each."
+    if section.failed():
+        caption += " Failed runs are among them: a process that never had that view keeps its curve below 1."
+    return Plot(render_svg(figure), " ".join([caption, *list_caveats(cells)]), "distribution")
+
+
+def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
+    """Plot results against cluster size: medians, with bars from minimum to maximum."""
+    shown = [name for name in names if any(cell.column(name) for cell in section.cells)]
+    counted, sizes = [cell for cell in section.cells if cell.counted], section.sizes()
+    labels = list(dict.fromkeys(cell.label for cell in counted))
+    figure, lines = create_figure(max(6.0, 3.6 * len(shown)), 3.4), {}
+    # the series stand side by side, so that equal values and their bars stay visible
+    width = max(2.0, sizes[-1] / sizes[0])
+    gap = width ** min(0.025, 0.15 / len(labels))
+    for panel, name in zip(figure.subplots(1, len(shown), squeeze=False)[0], shown, strict=True):
+        for number, label in enumerate(labels):
+            series = [cell for cell in counted if cell.label == label]
+            cells = [cell for cell in series if cell.column(name)]
+            columns = [cell.column(name) for cell in cells]
+            middle = [statistics.median(column) for column in columns]
+            below = [median - min(column) for median, column in zip(middle, columns, strict=True)]
+            above = [max(column) - median for median, column in zip(middle, columns, strict=True)]
+            places = [cell.nodes * gap ** (number - (len(labels) - 1) / 2) for cell in cells]
+            style = choose_style(section, series[0]) | {"marker": MARKERS[number % len(MARKERS)]}
+            lines[label] = panel.errorbar(places, middle, [below, above], capsize=3, **style)[0]
+        panel.set_title(find_title(name), fontsize="medium")
+        panel.set_xscale("log")
+        panel.set_xticks(sizes, [str(size) for size in sizes])
+        panel.minorticks_off()
+        highest = max(value for cell in counted for value in cell.column(name))
+        panel.set(xlabel="members", xlim=(sizes[0] / width**0.15, sizes[-1] * width**0.15))
+        panel.set_ylim(0, 1.08 * highest or 1)
+        if all(value == int(value) for cell in counted for value in cell.column(name)):
+            panel.locator_params(axis="y", integer=True)
+    _finish(figure, section, counted, lines)
+    caption = (
+        "Medians over the successful runs, with bars from minimum to maximum;"
+        f" N = {', '.join(map(str, sizes))};"
+        f" {section.number_of_runs()} of each, {section.failed()} failed in all."
+    )
+    return Plot(render_svg(figure), " ".join([caption, *list_caveats(counted)]), "sizes")
+
+
+def _finish(figure: Figure, section: Section, cells: Sequence[Cell], lines: Mapping[str, Any]) -> None:
+    """Add the title and the legend."""
+    add_title(figure, section.qualify(name_case(section.cells[0].runs[0])))
+    add_legend(figure, {mark_label(label, cells): line for label, line in lines.items()})
+
+
+def add_title(figure: Figure, title: str) -> None:
+    """Put a title above the panels, on as many lines as it needs."""
+    width = int(figure.get_figwidth() / (1.2 * _LETTER))
+    figure.suptitle(fill(title, width), fontsize="medium", parse_math=False)
+
+
+def mark_label(label: str, cells: Sequence[Cell]) -> str:
+    """Return the label of a series among these cells, with what a reader must know about its runs."""
+    series = [cell for cell in cells if cell.label == label]
+    counts = {"failed": sum(c.failed for c in series), "disturbed": sum(c.disturbed for c in series)}
+    notes = ["virtual time"] * series[0].runs[0].is_simulated
+    notes += [f"{count} {what}" for what, count in counts.items() if count]
+    return label + f" ({', '.join(notes)})" * bool(notes)
+
+
+def add_legend(figure: Figure, entries: Mapping[str, Any]) -> None:
+    """Put a legend below the panels, where it covers nothing, and make room for it."""
+    width, height = figure.get_size_inches()
+    widest = 0.7 + _LETTER * max(map(len, entries))
+    columns = max(1, min(len(entries), int(width / widest)))
+    figure.set_size_inches(max(width, widest), height + 0.2 * -(-len(entries) // columns))
+    figure.legend(
+        entries.values(), entries, loc="outside lower center", ncols=columns, fontsize="small", frameon=False
+    )
+
+
+def name_case(run: Run) -> str:
+    """Return the experiment of a run for a title, with the way in which it started and its layout."""
+    if run.experiment not in START:
+        return run.layout.annotate(run.experiment)
+    spread = f", spread over {run.spread:g} s" * bool(run.spread)
+    return run.layout.annotate(f"{START[run.experiment]} bootstrap{spread}")
+
+
+def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
+    """Plot the size of each process's view over time, with one panel per system on the same axes."""
+    experiment, columns = shown[0].experiment, min(len(shown), 3)
+    rows = -(-len(shown) // columns)
+    figure = create_figure(max(6.0, 3.8 * columns), 3.0 * rows)
+    panels = figure.subplots(rows, columns, sharex=True, sharey=True, squeeze=False).flatten()
+    # the margins show the sizes before the event and after the last change
+    length = max(measure_length(run, begin) for run in shown)
+    start, end = -0.08 * length, 1.12 * length
+    for panel, run in zip(panels, shown, strict=False):
+        zero = find_time(run, begin)
+        # the faulty member comes last, so that no other line hides it
+        for process in sorted(run.members(), key=lambda process: process.role == FAULTY):
+            times, sizes = trace_sizes(process, zero, start, end, joins=experiment in ("bootstrap", COLD))
+            color, alpha = ("C3", 1.0) if process.role == FAULTY else ("C0", max(0.08, run.nodes**-0.5))
+            panel.step(times, sizes, where="post", color=color, alpha=alpha, linewidth=1.4, rasterized=True)
+            panel.plot(times[1:-1], sizes[1:-1], ".", color=color, markersize=4, rasterized=True)
+        for name in (begin, "healed"):
+            for moment in (moment for moment in run.moments if moment.name == name):
+                panel.axvline(moment.at - zero, color="0.4", linestyle=":", linewidth=1)
+        notes = ", virtual time" * run.is_simulated + ", failed" * (run.outcome != OK)
+        panel.set_title(
+            fill(run.describe() + notes + ", disturbed" * is_disturbed(run), 36), fontsize="medium"
+        )
+        panel.tick_params(labelbottom=True)
+        panel.grid(axis="y", color="0.92")
+    for panel in panels[len(shown) :]:
+        panel.set_visible(False)
+    low, high = panels[0].get_ylim()
+    panels[0].set(xlim=(start, end), ylim=(low - 0.5, high + 0.5))
+    panels[0].locator_params(axis="y", integer=True, min_n_ticks=1)
+    add_title(figure, f"{title}, N = {shown[0].nodes}")
+    figure.supylabel("members in the view", fontsize="medium")
+    figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
+    notes = " A process without a view yet is at 0." * (experiment in ("bootstrap", COLD))
+    notes += " A system with no success shows its first failed run." * any(run.outcome != OK for run in shown)
+    notes += " Red: views of the faulty member." * (experiment in FAULTS)
+    notes += " The second dotted line marks the repair." * (begin == "struck")
+    return Plot(
+        render_svg(figure),
+        f"The size of each process's view, with a dot for each new view, since the moment '{begin}';"
+        f" N = {shown[0].nodes}; one run of each series, the first successful one.{notes}",
+        "views",
+    )
+
+
+def trace_sizes(
+    process: Process, zero: float, start: float, end: float, *, joins: bool
+) -> tuple[list[float], list[int]]:
+    """Return a process's line from ``start`` to ``end`` or its death, in seconds from ``zero``.
+
+    With ``joins``, the line is at 0 until the first view. Otherwise it begins there.
+    """
+    last = end if process.killed is None else min(end, process.killed - zero)
+    views = [(at - zero, size) for at, size in process.views if at - zero <= last]
+    before = [size for at, size in views if at <= start] or [0] * joins
+    points = [*((start, size) for size in before[-1:]), *(view for view in views if view[0] > start)]
+    points += [(last, size) for _, size in points[-1:]]
+    return [at for at, _ in points], [size for _, size in points]
+
+
+def measure_length(run: Run, begin: str) -> float:
+    """Return the seconds from the event to the last new view, or to a later repair or timeout."""
+    times = [at for process in run.members() for at, _ in process.views]
+    times += [moment.at for moment in run.moments if moment.name in ("healed", "failed")]
+    return max(0.01, max(times, default=0.0) - find_time(run, begin))
+
+
+def find_time(run: Run, name: str) -> float:
+    """Return the time of a moment that the run has reached."""
+    moment = run.at(name)
+    assert moment is not None, "only runs that reached this moment are shown"
+    return moment.at
+
+
+def _first_runs(section: Section) -> Iterator[Run]:
+    """Yield one run per real series, at the largest size that most series have."""
+    good: dict[int, list[Cell]] = {}
+    for cell in section.cells:
+        if any(run.outcome == OK and run.is_real for run in cell.runs):
+            good.setdefault(cell.nodes, []).append(cell)
+    if good:
+        nodes = max(good, key=lambda size: (len(good[size]), size))
+        for cell in good[nodes]:
+            yield cell.used[0]
+
+
+def choose_style(section: Section, cell: Cell) -> dict[str, Any]:
+    """Return the style of a series, which is the same in all figures of a section. Simulations are dashed."""
+    turn, color = divmod(section.labels().index(cell.label), 10)
+    if cell.runs[0].is_simulated:
+        return {"color": f"C{color}", "linestyle": "--", "markerfacecolor": "white"}
+    return {"color": f"C{color}", "linestyle": ("-", ":", "-.")[turn % 3]}
+
+
+def _time_axis(panel: Axes, times: list[float]) -> None:
+    positive = [time for time in times if time > 0]
+    if positive and max(positive) > WIDE * min(positive):
+        panel.set_xscale("log")
+
+
+def create_figure(width: float, height: float) -> Figure:
+    """Return an empty figure of this size in inches."""
+    try:
+        from matplotlib.figure import Figure
+    except ImportError as absent:
+        raise MissingExtraError("a report", "bench", "matplotlib") from absent
+    return Figure(figsize=(width, height), layout="constrained")
+
+
+def render_svg(figure: Figure) -> str:
+    """Return the ``svg`` element of a figure."""
+    from matplotlib import rc_context
+
+    text = io.StringIO()
+    # reproducible output, with text kept as text
+    with rc_context({"svg.hashsalt": "rapid", "svg.fonttype": "none"}):
+        figure.savefig(text, format="svg", dpi=150, metadata={"Date": None})
+    found = text.getvalue()
+    return found[found.index("<svg") :]

@@ -1,0 +1,36 @@
+"""The results of Suresh et al., *Stable and Consistent Membership at Scale with Rapid*, USENIX ATC 2018."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from rapid._tools.bench.tables import NOTHING
+
+SYSTEMS = ("Rapid", "Rapid-C", "Memberlist", "ZooKeeper")
+Published = Mapping[int, Sequence[str]]
+"""By size, a value for each of the systems. A tilde marks one that was read off a chart."""
+
+BOOTSTRAP_SECONDS = {1000: (30, 38, 43, 33), 2000: (50, 80, 100, 160)}
+BOOTSTRAP: Published = {nodes: [f"~{value}" for value in row] for nodes, row in BOOTSTRAP_SECONDS.items()}
+SIZES: Published = {
+    1000: ("4", "9", "901", "1,000"),
+    1500: ("8", "10", "1,383", "1,500"),
+    2000: ("4", "7", "1,858", "2,000"),
+}
+VIEWS: Published = {1000: ("1", NOTHING, NOTHING, NOTHING)}
+CRASH: Published = {1000: ("~10 later than Memberlist", NOTHING, NOTHING, NOTHING)}
+
+
+def find_counterpart(system: str) -> int | None:
+    """Return the index of the paper's system that corresponds to a peer, if there is one."""
+    if system.startswith("rapid"):
+        return SYSTEMS.index("Rapid-C" if "voters" in system else "Rapid")
+    return next((index for index, name in enumerate(SYSTEMS) if name.lower() == system), None)
+
+
+def quote(values: Published, system: str, nodes: int) -> str:
+    """Return the paper's value at the nearest size, which is named if it differs."""
+    index, size = find_counterpart(system), min(values, key=lambda size: abs(size - nodes))
+    if index is None or values[size][index] == NOTHING:
+        return NOTHING
+    return f"{values[size][index]} ({SYSTEMS[index]}{f', N = {size}' * (size != nodes)})"

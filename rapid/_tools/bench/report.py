@@ -1,0 +1,251 @@
+"""The report: a page with figures that loads nothing else, and the same tables in Markdown."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from html import escape
+from pathlib import Path
+
+from rapid._tools.bench.answer import list_sentences
+from rapid._tools.bench.answer_plots import plot_answer
+from rapid._tools.bench.beside_paper import INTRODUCTION, Exhibit, list_exhibits
+from rapid._tools.bench.comparison import RATIO_HEADERS, tabulate_ratios
+from rapid._tools.bench.experiments import EXPERIMENTS, START
+from rapid._tools.bench.plots import Plot, plots
+from rapid._tools.bench.progress import followed
+from rapid._tools.bench.ratio import METHOD
+from rapid._tools.bench.results import BUSY
+from rapid._tools.bench.runs import load
+from rapid._tools.bench.sections import Section, list_caveats, sections
+from rapid._tools.bench.store import Store
+from rapid._tools.bench.summary import INTRODUCTION as _SUMMARY
+from rapid._tools.bench.summary import summary
+from rapid._tools.bench.tables import find_title, format_markdown, spread
+from rapid._tools.bench.terms import list_terms
+from rapid.errors import RapidError
+
+Row = Sequence[str]
+
+_LONGEST_NUMBER = len("10,000 (10,000 to 10,000)")
+_STYLE = """
+body { font: 16px/1.5 system-ui, sans-serif; max-width: 75rem; margin: 2rem auto; padding: 0 1rem; }
+body { overflow-wrap: break-word; }
+h1, h2, h3 { line-height: 1.25; }
+p, ul, dl, figcaption { max-width: 52rem; }
+ul { padding-left: 1.2rem; }
+li { margin: .3rem 0; }
+dt { font-weight: 600; }
+dd { margin: 0 0 .4rem 1.2rem; }
+.wide { overflow-x: auto; }
+table { border-collapse: collapse; margin: 1rem 0; font-size: 13px; }
+th, td { padding: .25rem .45rem; border-bottom: 1px solid #ddd; text-align: left; }
+th { vertical-align: bottom; }
+td.number { white-space: nowrap; font-variant-numeric: tabular-nums; }
+td.prose { min-width: 7rem; }
+figure { margin: 1.5rem 0; }
+figure svg { max-width: 100%; min-width: 36rem; height: auto; }
+.answer figure svg { width: 48rem; min-width: 0; }
+figcaption, .conditions { color: #555; font-size: 14px; }
+"""
+
+
+def write(store: Store, out: Path, *, compare_commits: bool) -> list[Path]:
+    """Write both files into a directory, and return them. Each figure is also a file in ``figures``.
+
+    Raises RapidError when nothing is stored.
+    """
+    runs = list(followed(load(store), store.count_runs(), "runs read"))
+    found = sections(runs, compare_commits=compare_commits)
+    if not found:
+        raise RapidError("no run is stored; make some with 'rapid bench run'")
+    try:
+        (out / "figures").mkdir(parents=True, exist_ok=True)
+    except OSError as problem:
+        raise RapidError(f"cannot create the directory {out}: {problem}") from problem
+    page, tables = out / "index.html", out / "summary.md"
+    markdown = "".join(f"{part}\n" for part in _markdown(store, found))
+    html = _html(store, found, list_terms(markdown), out / "figures")
+    page.write_text("".join(f"{part}\n" for part in html), encoding="utf-8")
+    tables.write_text(markdown, encoding="utf-8")
+    return [page, tables]
+
+
+def table(section: Section) -> tuple[Row, list[Row]]:
+    """Return the header, and a row for each system and size, including missing systems."""
+    columns = section.columns()
+    header: Row = ["system", "N", "runs", *map(find_title, columns)]
+    rows: list[Row] = [
+        [cell.label, str(cell.nodes), cell.tally, *(spread(cell.column(name)) for name in columns)]
+        for cell in section.cells
+    ]
+    return header, rows
+
+
+def problems(section: Section) -> list[str]:
+    """Return a line for each failure and each missing system."""
+    return [
+        f"{cell.label}, N = {cell.nodes}, {problem}" for cell in section.cells for problem in cell.problems()
+    ]
+
+
+def _ratios(section: Section) -> tuple[Row, list[Row]]:
+    header = [name if name == "N" else name.lower() for name in RATIO_HEADERS[1:]]
+    return header, [row[1:] for row in tabulate_ratios([section])]
+
+
+def _title(section: Section) -> str:
+    experiment = section.conditions.experiment
+    title = f"{experiment}: {EXPERIMENTS[experiment].what}" if experiment in EXPERIMENTS else experiment
+    run = section.cells[0].runs[0]
+    if run.spread and experiment in START:
+        title = title.replace("at once", f"within {run.spread:g} s")
+    return section.qualify(run.layout.annotate(title))
+
+
+def _answers(found: Sequence[Section]) -> list[tuple[Section, list[str]]]:
+    """Return the sections that have a result with their sentences, the bootstraps first."""
+    ordered = sorted(found, key=lambda section: section.conditions.experiment not in START)
+    return [(section, sentences) for section in ordered if (sentences := list_sentences(section))]
+
+
+def _exhibits(found: Sequence[Section]) -> list[Exhibit]:
+    return list(list_exhibits(run for section in found for cell in section.cells for run in cell.runs))
+
+
+def _sessions(store: Store) -> tuple[Row, list[Row]]:
+    header: Row = ["begun (UTC)", "commit", "machine", "Python", "libraries", "network", "command"]
+    return header, [
+        [_format_time(one.begun), one.code, one.machine, one.python, one.libraries, one.network, one.command]
+        for one in store.origins().values()
+    ]
+
+
+def _format_time(at: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(at))
+
+
+def _hosts(store: Store) -> tuple[Row, list[Row]]:
+    """Return the table of the hosts, which has no rows for a single machine."""
+    header: Row = ["host", "address", "machine", "Python", "runs", "clock error, ms", "late, ms"]
+    found = store.rows(
+        "select name, address, machine, python, count(*), max(error), max(late) from hosts"
+        " group by name, address, machine, python order by min(rowid)"
+    )
+    return header, [
+        [*map(str, described), f"{1000 * error:.2f}", f"{1000 * late:.2f}"]
+        for *described, error, late in found
+    ]
+
+
+_HOSTS = "Times are corrected for each host's clock. The table gives the largest error and delay of any run."
+_HEAD = (
+    "All numbers are medians over the successful runs, with minimum and maximum in brackets. A run is"
+    f" disturbed if other programs used more than {BUSY:g} % of the machine, and is left out unless all runs"
+    " of its row are."
+)
+
+
+def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
+    yield "# Benchmarks\n"
+    for section, sentences in _answers(found):
+        yield f"**{_title(section)}**\n"
+        yield "".join(f"- {sentence}\n" for sentence in sentences)
+    yield f"{_SUMMARY}\n"
+    yield format_markdown(*summary(found))
+    yield f"\n{_HEAD}"
+    if exhibits := _exhibits(found):
+        yield f"\n## Beside the paper\n\n{INTRODUCTION}"
+    for exhibit in exhibits:
+        yield f"\n### {exhibit.title}\n\n{exhibit.text}\n"
+        yield format_markdown(exhibit.table[0], exhibit.table[1:])
+    for section in found:
+        yield f"\n## {_title(section)}\n"
+        yield format_markdown(*table(section))
+        yield from (f"\n{caveat}" for caveat in list_caveats(section.cells))
+        if (ratios := _ratios(section))[1]:
+            yield f"\n{METHOD}\n\n{format_markdown(*ratios)}"
+        conditions = f"{section.conditions}; {section.number_of_runs()} of each"
+        yield f"\n<details><summary>Conditions</summary>{conditions}.</details>"
+        if failures := problems(section):
+            yield ""
+            yield from (f"- {line}" for line in failures)
+    if (hosts := _hosts(store))[1]:
+        yield f"\n## Hosts\n\n{_HOSTS}\n"
+        yield format_markdown(*hosts)
+    yield "\n<details><summary>Sessions</summary>\n"
+    yield format_markdown(*_sessions(store))
+    yield "\n</details>"
+
+
+def _html(store: Store, found: list[Section], terms: Mapping[str, str], figures: Path) -> Iterator[str]:
+    names: Counter[str] = Counter()
+
+    def show(plot: Plot, topic: str) -> str:
+        names[name := f"{topic}-{plot.name}"] += 1
+        number = f"-{names[name]}" * (names[name] > 1)
+        (figures / f"{name}{number}.svg").write_text(plot.svg, encoding="utf-8")
+        return _html_figure(plot)
+
+    yield "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n<title>Benchmarks</title>"
+    yield '<meta name=viewport content="width=device-width, initial-scale=1">'
+    yield f"<style>{_STYLE}</style>\n<h1>Benchmarks</h1>"
+    answers = _answers(found)
+    for section, sentences in followed(answers, len(answers), "answers drawn"):
+        drawn = [show(plot, section.conditions.experiment) for plot in plot_answer(section)]
+        yield f"<section class=answer>\n<h2>{escape(_title(section))}</h2>"
+        yield from (*drawn[:1], _html_list(sentences), *drawn[1:], "</section>")
+    yield "<h2>Terms</h2>\n<dl>"
+    for term, meaning in terms.items():
+        yield f"<dt>{escape(term)}</dt><dd>{escape(meaning)}</dd>"
+    yield f"</dl>\n<h2>Summary</h2>\n<p>{escape(_SUMMARY)}</p>"
+    yield from _html_table(*summary(found))
+    yield f"<p>{escape(_HEAD)}</p>"
+    if exhibits := _exhibits(found):
+        yield f"<h2>Beside the paper</h2>\n<p>{escape(INTRODUCTION)}</p>"
+    for exhibit in followed(exhibits, len(exhibits), "the paper's figures drawn"):
+        yield f"<h3>{escape(exhibit.title)}</h3>\n<p>{escape(exhibit.text)}</p>"
+        yield from _html_table(exhibit.table[0], exhibit.table[1:])
+        yield from (show(draw(), "paper") for draw in exhibit.plots)
+    for section in followed(found, len(found), "sections drawn"):
+        conditions = escape(str(section.conditions))
+        yield f"<h2>Details of {escape(_title(section))}</h2>"
+        yield from _html_table(*table(section))
+        yield from (f"<p>{escape(caveat)}</p>" for caveat in list_caveats(section.cells))
+        if (ratios := _ratios(section))[1]:
+            yield f"<p>{escape(METHOD)}</p>"
+            yield from _html_table(*ratios)
+        yield f"<details class=conditions><summary>Conditions</summary>{conditions}</details>"
+        if failures := problems(section):
+            yield _html_list(failures)
+        yield from (show(plot, section.conditions.experiment) for plot in plots(section))
+    if (hosts := _hosts(store))[1]:
+        yield f"<h2>Hosts</h2>\n<p>{escape(_HOSTS)}</p>"
+        yield from _html_table(*hosts)
+    yield "<details><summary>Sessions</summary>"
+    yield from _html_table(*_sessions(store))
+    yield "</details>"
+
+
+def _html_list(lines: Sequence[str]) -> str:
+    return f"<ul>{''.join(f'<li>{escape(line)}</li>' for line in lines)}</ul>"
+
+
+def _html_figure(plot: Plot) -> str:
+    caption = f"<figcaption>{escape(plot.caption)}</figcaption>"
+    return f"<figure>\n<div class=wide>{plot.svg}</div>{caption}\n</figure>"
+
+
+def _html_table(header: Row, rows: Sequence[Row]) -> Iterator[str]:
+    yield "<div class=wide tabindex=0><table>"
+    yield f"<tr>{''.join(f'<th>{escape(cell)}</th>' for cell in header)}</tr>"
+    for row in rows:
+        yield f"<tr>{''.join(map(_html_cell, row))}</tr>"
+    yield "</table></div>"
+
+
+def _html_cell(text: str) -> str:
+    """Return a cell. A sentence gets room, and a number stays on one line with its range."""
+    kind = " class=prose" if len(text) > _LONGEST_NUMBER else " class=number" * text[:1].isdigit()
+    return f"<td{kind}>{escape(text)}</td>"

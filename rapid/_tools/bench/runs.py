@@ -1,0 +1,197 @@
+"""Reads the stored runs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Container, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from rapid._tools.bench.layout import Layout
+from rapid._tools.bench.origin import Circumstances, Origin
+from rapid._tools.bench.peers import PEERS
+from rapid._tools.bench.store import FAILED, OK, Store
+from rapid._tools.bench.sweep import name_deviation
+from rapid._tools.bench.trial import SERVER
+from rapid._tools.bench.virtual import CAVEATS
+
+Time = float | None
+"""Seconds, or None for never."""
+OWN_SYSTEMS = {*(peer.name for peer in PEERS if peer.module), *CAVEATS}
+
+
+@dataclass(frozen=True, slots=True)
+class Process:
+    """A process as it was stored."""
+
+    name: str
+    role: str
+    killed: Time
+    views: Sequence[tuple[float, int]]
+    removals: Sequence[tuple[float, str]] = ()
+
+    def reached(self, size: int, after: float) -> Time:
+        """Return the seconds from ``after`` to the first view of this size, or 0 if it had that size then."""
+        before = [found for at, found in self.views if at < after]
+        if before and before[-1] == size:
+            return 0.0
+        return next((at - after for at, found in self.views if at >= after and found == size), None)
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """A moment as it was stored: counters, and by process the CPU seconds, RSS and PSS."""
+
+    name: str
+    at: float
+    bytes: int | None
+    packets: int | None
+    busy: float | None
+    own: float | None
+    cpu: dict[int, float]
+    memory: dict[int, tuple[int, int | None]]
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """A run as it was stored."""
+
+    origin: Origin
+    experiment: str
+    system: str
+    version: str
+    nodes: int
+    number: int
+    options: str
+    outcome: str
+    problem: str | None
+    processes: dict[int, Process]
+    moments: list[Moment]
+    variant: str = ""
+    measurements: dict[str, float] = field(default_factory=dict)
+    changes: str = "{}"
+    settings: str | None = None
+    """As the members reported them, in JSON. Other libraries and formats 1 to 4 have none."""
+    sources: str | None = None
+    id: int = 0
+    begun: float = 0.0
+    seed: int | None = None
+    """Formats 1 to 5 have none."""
+
+    @property
+    def is_own(self) -> bool:
+        """Whether it ran the version of its origin, and not another library or a release."""
+        return self.system in OWN_SYSTEMS
+
+    @property
+    def is_simulated(self) -> bool:
+        """Whether the harness ran it in virtual time, whatever its outcome."""
+        return self.system in CAVEATS
+
+    def describe(self, *, with_version: bool = False) -> str:
+        """Return the system with its variant, and with its side if two versions ran in turn."""
+        side = f"({self.origin.side}: {self.origin.code})" if self.origin.side and self.is_own else ""
+        return " ".join(filter(None, (self.system, self.version * with_version, self.variant, side)))
+
+    @property
+    def deviation(self) -> str:
+        """Its variant without the defaults. Runs with equal settings have the same, whatever their labels."""
+        defaults = read_defaults(self.origin, self.system)
+        return name_deviation(self.variant, json.loads(self.changes), defaults)
+
+    @property
+    def circumstances(self) -> Circumstances:
+        """The conditions that have nothing to do with the code."""
+        return self.origin.find_circumstances(self.layout.slow)
+
+    @property
+    def layout(self) -> Layout:
+        """How its members shared processes, and how much they were slowed."""
+        return Layout.of(json.loads(self.options))
+
+    @property
+    def spread(self) -> float:
+        """The seconds over which its joiners began."""
+        return float(json.loads(self.options).get("spread", 0.0))
+
+    @property
+    def counts(self) -> bool:
+        """Whether the run was neither missing nor interrupted."""
+        return self.outcome in (OK, FAILED)
+
+    @property
+    def is_real(self) -> bool:
+        """Whether the run used real processes instead of the simulator."""
+        return any(moment.busy is not None for moment in self.moments)
+
+    def at(self, name: str) -> Moment | None:
+        """Return the first moment with this name, or None if the run ended before it."""
+        return next((moment for moment in self.moments if moment.name == name), None)
+
+    def members(self) -> list[Process]:
+        """Return all processes except a server."""
+        return [process for process in self.processes.values() if process.role != SERVER]
+
+    def sizes(self, after: float) -> set[int]:
+        """Return all view sizes that any member reported from ``after`` on."""
+        return {size for process in self.members() for at, size in process.views if at >= after}
+
+
+def read_defaults(origin: Origin, system: str) -> dict[str, Any]:
+    """Return the default settings of a system. Those of releases and other libraries are not recorded."""
+    return dict(json.loads(origin.settings)) if system in OWN_SYSTEMS else {}
+
+
+def load(store: Store, only: Container[int] | None = None) -> Iterator[Run]:
+    """Yield all runs, or those with these ids, oldest first."""
+    origins = store.origins()
+    found = store.records(
+        "select id, session, experiment, system, version, nodes, number, options, variant, outcome, problem,"
+        " changes, settings, sources, begun, seed from runs order by id"
+    )
+    for record in found:
+        key, origin = record["id"], origins[record.pop("session")]
+        if only is not None and key not in only:
+            continue
+        record["measurements"] = dict(store.rows("select name, value from measurements where run = ?", key))
+        yield Run(origin=origin, processes=_processes(store, key), moments=_moments(store, key), **record)
+
+
+def _processes(store: Store, run: int) -> dict[int, Process]:
+    views: dict[int, list[tuple[float, int]]] = {}
+    removals: dict[int, list[tuple[float, str]]] = {}
+    for process, at, size in store.rows(
+        "select process, at, size from views join processes on process = processes.id where run = ?"
+        " order by views.rowid",
+        run,
+    ):
+        views.setdefault(process, []).append((at, size))
+    for process, at, name in store.rows(
+        "select process, at, removals.name from removals join processes on process = processes.id"
+        " where run = ? order by removals.rowid",
+        run,
+    ):
+        removals.setdefault(process, []).append((at, name))
+    found = store.records("select id, name, role, killed from processes where run = ? order by id", run)
+    return {
+        (key := record.pop("id")): Process(views=views.get(key, []), removals=removals.get(key, []), **record)
+        for record in found
+    }
+
+
+def _moments(store: Store, run: int) -> list[Moment]:
+    moments: dict[int, Moment] = {}
+    for record in store.records(
+        "select id, name, at, bytes, packets, busy, own from moments where run = ? order by id", run
+    ):
+        key = record.pop("id")
+        moments[key] = Moment(cpu={}, memory={}, **record)
+    for key, process, cpu, rss, pss in store.rows(
+        "select moment, process, user + system, rss, pss from samples join moments on moment = moments.id"
+        " where run = ?",
+        run,
+    ):
+        moments[key].cpu[process] = cpu
+        if rss is not None:
+            moments[key].memory[process] = (rss, pss)
+    return list(moments.values())

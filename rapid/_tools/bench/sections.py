@@ -1,0 +1,263 @@
+"""Groups runs into sections, whose tables and figures hold only runs under the same conditions."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from rapid._tools.bench.experiments import START
+from rapid._tools.bench.layout import Layout
+from rapid._tools.bench.origin import Circumstances
+from rapid._tools.bench.phases import name_outcome, split_sequences
+from rapid._tools.bench.results import TIMES, Values, compute_values, is_disturbed, measure_wait
+from rapid._tools.bench.runs import Run, Time
+from rapid._tools.bench.store import FAILED, MISSING, OK, SPOILED
+from rapid._tools.bench.virtual import CAVEATS
+
+_WORDING = {repr(KeyboardInterrupt()): "stopped by Ctrl-C or a signal"}
+
+
+@dataclass(frozen=True, slots=True)
+class Conditions:
+    """The conditions that all runs of a section share.
+
+    ``code`` names both versions if two ran in turn, and is None when all commits are compared.
+    """
+
+    experiment: str
+    code: str | None
+    circumstances: Circumstances
+    options: str
+
+    def describe(self) -> dict[str, str]:
+        """Return a text for each condition but the experiment."""
+        options = ", ".join(f"{name} {value:g}" for name, value in json.loads(self.options).items())
+        commit = "several commits" if self.code is None else f"commit {self.code}"
+        return {"code": commit, **self.circumstances.describe(), "options": options}
+
+    def distinguish(self, everyone: Iterable[Conditions]) -> str:
+        """Return the conditions that set these apart from others with the same experiment and layout."""
+        alike = [set(other._itemize()) for other in everyone if other._case == self._case]
+        return "; ".join(text for text in self._itemize() if any(text not in other for other in alike))
+
+    @property
+    def _case(self) -> tuple[str, Layout]:
+        return self.experiment, Layout.of(json.loads(self.options))
+
+    def _itemize(self) -> list[str]:
+        texts = self.describe()
+        options = texts.pop("options").split(", ")
+        return list(filter(None, (*texts.values(), *options)))
+
+    def __str__(self) -> str:
+        return "; ".join(filter(None, self.describe().values()))
+
+
+class Cell:
+    """All runs of one series at one size. ``suffix`` tells it from series that would have the same label."""
+
+    def __init__(self, runs: Sequence[Run], suffix: str = "", distinction: str = "") -> None:
+        self.distinction = distinction
+        """The conditions in which its section differs from others that look the same."""
+        self.name = runs[0].describe() + suffix
+        self.label = runs[0].describe(with_version=True) + suffix
+        self.nodes = runs[0].nodes
+        stored, runs = len(runs), list(_drop_copies(runs))
+        self.runs = runs
+        self.counted = [run for run in runs if run.counts]
+        """Runs that were neither missing nor interrupted."""
+        self.successful = [run for run in runs if run.outcome == OK]
+        outcomes = Counter(map(name_outcome, runs)) + Counter(repeated=stored - len(runs))
+        self.failed, self._spoiled = outcomes[FAILED], outcomes[SPOILED]
+        self.outcome = ", ".join(
+            _format_count(count, outcome)
+            for outcome, count in sorted(outcomes.items(), key=lambda item: item[0] != OK)
+        )
+        """The number of runs by outcome, as text."""
+        quiet = [run for run in self.successful if not is_disturbed(run)]
+        self.disturbed = len(self.successful) - len(quiet)
+        self.used = quiet or self.successful
+        """The runs behind the figures. Disturbed runs are among them only if there is no other."""
+
+    @property
+    def disturbance(self) -> str:
+        """What became of the runs that other programs disturbed; empty if there are none."""
+        if self.disturbed == len(self.successful):
+            return "all disturbed" * bool(self.disturbed)
+        return f"{self.disturbed} disturbed, left out" * bool(self.disturbed)
+
+    @property
+    def trouble(self) -> str:
+        """The failed, spoiled and disturbed runs as text; empty if there are none."""
+        failed = f"{self.failed} of {len(self.counted)} failed" * bool(self.failed)
+        return ", ".join(
+            filter(None, (failed, f"{self._spoiled} spoiled" * bool(self._spoiled), self.disturbance))
+        )
+
+    @property
+    def tally(self) -> str:
+        """``outcome`` with the disturbed runs."""
+        return f"{self.outcome} ({self.disturbance})" if self.disturbed else self.outcome
+
+    @cached_property
+    def values(self) -> list[Values]:
+        """The numbers of each used run. The problems of the others are listed beside them."""
+        return list(map(compute_values, self.used))
+
+    @cached_property
+    def all_values(self) -> list[Values]:
+        """The numbers of each successful run, including the disturbed ones."""
+        return list(map(compute_values, self.successful))
+
+    @cached_property
+    def times(self) -> list[Time]:
+        """The times of all processes in the used runs, and in the failed ones."""
+        runs = (*self.used, *(run for run in self.runs if run.outcome == FAILED))
+        return [time for run in runs for time in TIMES[run.experiment](run)]
+
+    @cached_property
+    def waits(self) -> list[float]:
+        """The seconds after which each run timed out; empty unless all runs did."""
+        waits = [wait for run in self.counted if (wait := measure_wait(run))]
+        return waits if len(waits) == len(self.counted) else []
+
+    def column(self, name: str) -> list[float]:
+        """Return one result from each used run that has it."""
+        return [values[name] for values in self.values if name in values]
+
+    def problems(self) -> list[str]:
+        """Return each reason why runs did not succeed, after the number and the outcome of those runs."""
+        found = Counter((name_outcome(run), run.problem) for run in self.runs if run.problem)
+        return [
+            f"{_format_count(count, outcome)}: {_WORDING.get(problem, problem)}"
+            for (outcome, problem), count in found.items()
+        ]
+
+
+@dataclass(frozen=True, slots=True)
+class Section:
+    """One experiment under one set of conditions."""
+
+    conditions: Conditions
+    cells: list[Cell]
+
+    @property
+    def case(self) -> str:
+        """The experiment, and whether it is a warm bootstrap. A cold one has that in its name."""
+        experiment = self.conditions.experiment
+        return f"{experiment} ({START[experiment]})" if experiment == "bootstrap" else experiment
+
+    def qualify(self, title: str) -> str:
+        """Return a title with the conditions in which this section differs from others that look the same."""
+        return "; ".join(filter(None, (title, self.cells[0].distinction)))
+
+    def columns(self) -> list[str]:
+        """Return the names of all results, in order."""
+        return list(dict.fromkeys(name for cell in self.cells for values in cell.values for name in values))
+
+    def labels(self) -> list[str]:
+        """Return the labels of the series."""
+        return list(dict.fromkeys(cell.label for cell in self.cells))
+
+    def sizes(self) -> list[int]:
+        """Return the cluster sizes that have runs, ascending."""
+        return sorted({cell.nodes for cell in self.cells if cell.counted})
+
+    def number_of_runs(self) -> str:
+        """Return the number of runs of each series and size, for captions."""
+        counts = {len(cell.counted) for cell in self.cells if cell.counted}
+        if not counts:
+            return "no runs"
+        least, most = min(counts), max(counts)
+        return f"{most} run{'s' * (most != 1)}" if least == most else f"{least} to {most} runs"
+
+    def failed(self) -> int:
+        """Return the number of failed runs."""
+        return sum(cell.failed for cell in self.cells)
+
+
+def sections(runs: Iterable[Run], *, compare_commits: bool) -> list[Section]:
+    """Group the runs into sections, ordered by their first runs."""
+    found: dict[Conditions, list[Run]] = {}
+    for run in split_sequences(runs):
+        code = None if compare_commits else run.origin.pair or run.origin.code
+        found.setdefault(Conditions(run.experiment, code, run.circumstances, run.options), []).append(run)
+    return [
+        _make_section(conditions, own, conditions.distinguish(found)) for conditions, own in found.items()
+    ]
+
+
+def _make_section(conditions: Conditions, runs: Sequence[Run], distinction: str) -> Section:
+    series: dict[tuple[str, str], list[Run]] = {}
+    for run in _unify_labels(runs):
+        needs_code = conditions.code is None and not (run.origin.side and run.is_own)
+        suffix = f" ({run.origin.code})" * needs_code
+        series.setdefault((run.describe(with_version=True), suffix), []).append(run)
+    cells = (cell for (_, end), alike in series.items() for cell in _make_cells(alike, end, distinction))
+    return Section(conditions, sorted(cells, key=lambda cell: cell.nodes))
+
+
+def _unify_labels(runs: Sequence[Run]) -> Iterator[Run]:
+    """Give runs with equal settings the longest of their labels, so that they form one series."""
+
+    def identify(run: Run) -> tuple[object, ...]:
+        return run.is_own, run.origin.settings, run.deviation
+
+    models = {identify(run): run for run in sorted(runs, key=lambda run: len(run.variant))}
+    for run in runs:
+        model = models[identify(run)]
+        yield replace(run, variant=model.variant, changes=model.changes)
+
+
+def _drop_copies(runs: Iterable[Run]) -> Iterator[Run]:
+    """Yield each simulation of a series once. Older files and simultaneous commands repeat their seeds."""
+    seen = set()
+    for run in runs:
+        course = run.seed or run.number, run.outcome, *(moment.at for moment in run.moments)
+        if not (run.is_simulated and run.counts and course in seen):
+            yield run
+        seen.add(course)
+
+
+def _format_count(count: int, outcome: str) -> str:
+    return outcome if outcome == MISSING else f"{count}" if outcome == OK else f"{count} {outcome}"
+
+
+def tell_apart(found: Sequence[Section]) -> list[str]:
+    """Return the options of each section, and those of its other conditions that not all sections share."""
+    texts = [section.conditions.describe() for section in found]
+    shared = {name for name in texts[0] if len({each[name] for each in texts}) == 1} if texts else set()
+    shown = (
+        [text for name, text in each.items() if name == "options" or name not in shared] for each in texts
+    )
+    return ["; ".join(filter(None, parts)) for parts in shown]
+
+
+def list_caveats(cells: Iterable[Cell]) -> list[str]:
+    """Return what the simulations among these series leave out."""
+    systems = (cell.runs[0].system for cell in cells)
+    return list(dict.fromkeys(CAVEATS[system] for system in systems if system in CAVEATS))
+
+
+def _make_cells(runs: Sequence[Run], suffix: str, distinction: str) -> Iterator[Cell]:
+    """Divide runs with the same label by their size, and by what their members reported to run."""
+    reports = [_read_report(run) if run.settings or run.outcome == OK else None for run in runs]
+    known = [report for report in reports if report is not None] or [{}]
+    names = dict.fromkeys(name for report in known for name in report)
+    differing = [name for name in names if len({report.get(name) for report in known}) > 1]
+    cells: dict[tuple[str, int], list[Run]] = {}
+    current = known[0]
+    for run, report in zip(runs, reports, strict=True):
+        # a run that failed before any member reported belongs with the previous one
+        current = current if report is None else report
+        apart = " ".join(f"{name}={current[name]}" for name in differing if name in current)
+        mark = f" [{apart or 'not reported'}]" if differing else ""
+        cells.setdefault((suffix + mark, run.nodes), []).append(run)
+    return (Cell(alike, mark, distinction) for (mark, _), alike in cells.items())
+
+
+def _read_report(run: Run) -> dict[str, object]:
+    return {} if run.settings is None else {"sources": run.sources, **json.loads(run.settings)}

@@ -1,0 +1,316 @@
+"""Runs and measures one cluster of real processes."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+
+from rapid._base.system.processes import KILL
+from rapid._tools.agent.fleet import AgentProcess
+from rapid._tools.agent.reports import Report
+from rapid._tools.bench.deployment import Deployment
+from rapid._tools.bench.fault_delay import draw_delays
+from rapid._tools.bench.meter import Moment
+from rapid._tools.bench.network import Direction
+from rapid._tools.bench.peers import named
+from rapid._tools.bench.progress import Progress
+from rapid._tools.bench.store import Plan, Process
+from rapid.settings import Settings
+
+_PROGRESS_INTERVAL = 0.25
+"""Seconds between progress updates."""
+
+FOUNDER, JOINER, RESTARTED, SERVER = "founder", "joiner", "restarted", "server"
+FAULTY = "faulty"
+"""The role of the joiner that suffers a network fault."""
+
+
+@dataclass(slots=True)
+class Participant:
+    """A process of the trial."""
+
+    agent: AgentProcess
+    role: str
+    started: float
+    killed: float | None = None
+
+
+def removals(views: Iterable[Report]) -> Iterator[tuple[float, str]]:
+    """Yield the time and address of each removal in the views that a process reported.
+
+    Some libraries report who was removed, others list the members of each view, or neither.
+    """
+    before: set[str] = set()
+    for view in views:
+        members = set(view.get("members", ()))
+        for name in sorted(view.get("removed", before - members)):
+            yield view["t"], name
+        before = members
+
+
+class Trial:
+    """One cluster of a peer, and the steps of experiments. Each step raises Overdue after ``limit`` seconds.
+
+    The ``deployment`` decides where the processes run.
+    """
+
+    def __init__(self, deployment: Deployment, plan: Plan, limit: float, progress: Progress) -> None:
+        self.peer = named(plan.system)
+        self.nodes = plan.nodes
+        self.limit = limit
+        self.random = random.Random(plan.seed)
+        self._changes = dict(plan.changes)
+        interval = self._changes.get("probe_interval", Settings.lan().probe_interval)
+        self._fault_delays = draw_delays(plan.seed, interval * plan.layout.slow)
+        self._spread = dict(plan.options).get("spread", 0.0)
+        rng = random.Random(plan.seed)
+        self._delays = [0.0, *(self._spread * rng.random() for _ in range(plan.nodes - 1))]
+        """The seconds by which each member joins later than it could."""
+        self.moments: list[Moment] = []
+        self.deployment = deployment
+        self._progress = progress
+        self._participants: list[Participant] = []
+        self._seed = ""
+        self._faulty: str | None = None
+
+    @property
+    def members(self) -> list[AgentProcess]:
+        """All members that the trial has not ended."""
+        return [
+            participant.agent
+            for participant in self._participants
+            if participant.killed is None and participant.role != SERVER
+        ]
+
+    @property
+    def joiners(self) -> list[AgentProcess]:
+        """The members without the founder, which the others may need as a seed."""
+        return self.members[1:]
+
+    @property
+    def size(self) -> int:
+        """The number of members that the trial has not ended."""
+        return len(self.members)
+
+    def choose_victims(self, count: int) -> list[AgentProcess]:
+        """Return the processes of this many members. Of a few voters, a majority is spared."""
+        return self.random.sample(self.members[min(self.peer.voters, self.nodes) // 2 + 1 :], count)
+
+    def processes(self) -> list[Process]:
+        """Return every process of the trial, with its reported views."""
+        return [
+            Process(
+                str(participant.agent),
+                participant.role,
+                participant.started,
+                participant.killed,
+                participant.agent.process.pid,
+                tuple((view["t"], view["size"]) for view in participant.agent.views),
+                tuple(removals(participant.agent.views)),
+                self.deployment.host_of(participant.agent),
+            )
+            for participant in self._participants
+        ]
+
+    def list_descriptions(self) -> list[Report]:
+        """Return the reports in which members have stated their settings and their package."""
+        reports = (one for each in self._participants for one in each.agent.events("listening"))
+        return [report for report in reports if "settings" in report]
+
+    def measure(self, name: str, *, memory: bool = False) -> Moment:
+        """Measure everything now, and store it as the moment ``name``."""
+        running = [participant.agent for participant in self._participants if participant.killed is None]
+        moment = self.deployment.measure(name, running, memory=memory)
+        self.moments.append(moment)
+        return moment
+
+    async def form(self, *, with_faulty: bool = False) -> None:
+        """Start all members, then let them join. Records the moments ``released`` and ``formed``.
+
+        ``with_faulty`` chooses the joiner that :meth:`strike` will make faulty.
+        """
+        addresses = await self._prepare_addresses()
+        if with_faulty:
+            self._faulty = self.random.choice(addresses[1:])
+        for address in addresses:
+            await self._wait_for_room()
+            await self.start(address, JOINER if self.members else FOUNDER)
+            self._progress.step("starting", len(self.members), self.nodes)
+        await self.until(lambda agent: agent.is_ready, self.members, "not ready")
+        founder, *joiners = self.members
+        founder.release()
+        await self.until(lambda agent: agent.size == 1, [founder], "no view of itself")
+        await self._join(joiners)
+
+    async def _wait_for_room(self) -> None:
+        """Wait until another process may start."""
+        starting = [agent for agent in self.members if not agent.is_ready]
+        while len(starting) >= self.deployment.at_once:
+            await self.deployment.fleet.until_each(
+                lambda one: one.is_ready, starting[:1], self.limit, "not ready"
+            )
+            starting = [agent for agent in starting if not agent.is_ready]
+
+    async def _join(self, joiners: Sequence[AgentProcess]) -> None:
+        self.measure("released")
+        await self._release(joiners)
+        await self.agree(self.nodes)
+        self.measure("formed")
+
+    async def _release(self, joiners: Sequence[AgentProcess]) -> None:
+        if not self._spread:
+            self._postpone_moment(self.deployment.release(joiners))
+            return
+        async for index in self._take_turns():
+            if index:
+                joiners[index - 1].release()
+
+    async def _take_turns(self) -> AsyncIterator[int]:
+        """Yield the index of each member when its delay has passed, the founder's first."""
+        begin = time.monotonic()
+        for index in sorted(range(self.nodes), key=self._delays.__getitem__):
+            await self.wait(begin + self._delays[index] - time.monotonic(), "until the next joiner")
+            yield index
+
+    async def form_cold(self) -> None:
+        """Start all members and let each join immediately. Records the moments ``started`` and ``formed``.
+
+        ``started`` precedes the first member's start, and follows the start of a server.
+        """
+        addresses = await self._prepare_addresses()
+        self.measure("started")
+        async for index in self._take_turns():
+            await self.start(addresses[index], JOINER if index else FOUNDER, wait=False)
+            self._progress.step("starting", len(self.members), self.nodes)
+        await self.agree(self.nodes)
+        self.measure("formed")
+
+    async def _prepare_addresses(self) -> list[str]:
+        """Return the members' addresses, the founder's first. Start the server, if any, as the seed."""
+        addresses = self.deployment.allocate(self.nodes + self.peer.needs_server)
+        self._seed = addresses[0]
+        if self.peer.needs_server:
+            del addresses[0]
+            command = self.peer.server_command(self._seed, self.deployment.data, "--exit-with-stdin")
+            server = await self._launch("server", SERVER, command, self._seed)
+            await self.until(lambda agent: agent.is_ready, [server], "not ready")
+        return addresses
+
+    async def start(self, address: str, role: str, *, wait: bool = True) -> AgentProcess:
+        """Start a member. With ``wait`` it joins only when it is released."""
+        options = ["--wait", "--exit-with-stdin"] if wait else ["--exit-with-stdin"]
+        if self._faulty is None and self.peer.lists_members:
+            # the lists of members are worth their cost only where the wrong member may be removed
+            options.append("--no-members")
+        options += self._list_setting_options(self.limit)
+        started = list(dict.fromkeys(str(each.agent) for each in self._participants if each.role != SERVER))
+        options += self.peer.role_options(started.index(address) if address in started else len(started))
+        command = self.peer.command(address, [self._seed], *options)
+        return await self._launch(address, role, command, address)
+
+    def _list_setting_options(self, patience: float) -> list[str]:
+        options = [f"--set={name}={value!r}" for name, value in self._changes.items()]
+        # the other libraries try to join for ever
+        if self.peer.gives_up and "join_timeout" not in self._changes:
+            options += ["--join-timeout", f"{patience:g}"]
+        return options
+
+    def strike(self) -> None:
+        """Mark the chosen joiner as faulty. Records the moment ``struck``."""
+        (victim,) = (each for each in self._participants if str(each.agent) == self._faulty)
+        victim.role = FAULTY
+        # a library may end the process that it finds cut off
+        victim.agent.may_end = True
+        self.measure("struck")
+
+    def drop(self, direction: Direction, percent: int = 100) -> None:
+        """Drop this percentage of the faulty member's packets in one direction."""
+        assert self._faulty is not None, "the cluster was formed with a faulty member"
+        self.deployment.drop(self._faulty, direction, percent)
+
+    def drop_everywhere(self, percent: int) -> None:
+        """Drop this percentage of the packets on every link. Records the moment ``struck``."""
+        for agent in self.members:
+            agent.may_end = True  # a library may end a process that it finds cut off
+        self.measure("struck")
+        self.deployment.drop_everywhere(percent)
+
+    def heal(self) -> None:
+        """Drop no more packets."""
+        assert self._faulty is not None, "the cluster was formed with a faulty member"
+        self.deployment.heal(self._faulty)
+
+    def kill(self, agents: Sequence[AgentProcess]) -> None:
+        """Send SIGKILL to these members, at the last recorded moment."""
+        self._end_together(agents, lambda: self.deployment.send(agents, KILL))
+
+    def freeze(self, agents: Sequence[AgentProcess]) -> None:
+        """Like :meth:`kill`, but suspend them. They stop answering, but connections are not refused."""
+        self._end_together(agents, lambda: self.deployment.suspend(agents))
+
+    async def stop(self, agent: AgentProcess) -> None:
+        """Make a member leave as its library does it, and wait until its process has ended."""
+        self._mark_ended([agent], time.time())
+        agent.send(self.peer.graceful)
+        await self.until(lambda agent: agent.ended, [agent], "not ended")
+
+    async def agree(self, size: int) -> None:
+        """Wait until the newest view of each member has this size."""
+        await self.until(lambda agent: agent.size == size, self.members, f"no view of {size}")
+
+    async def until(
+        self, condition: Callable[[AgentProcess], bool], agents: Sequence[AgentProcess], missing: str
+    ) -> None:
+        """Wait until the condition holds for each of these members."""
+        with self._showing(f"waiting ({missing})", lambda: sum(map(condition, agents)), len(agents)):
+            await self.deployment.fleet.until_each(condition, agents, self.limit, missing)
+
+    async def delay_fault(self) -> None:
+        """Wait for a random phase of the probes."""
+        await self.wait(next(self._fault_delays), "settling")
+
+    async def wait(self, seconds: float, why: str) -> None:
+        """Wait for some seconds, and show the progress."""
+        end = time.monotonic() + seconds
+        while (left := end - time.monotonic()) > 0:
+            self._progress.step(why, seconds - left, seconds)
+            await asyncio.sleep(min(_PROGRESS_INTERVAL, left))
+
+    async def _launch(self, name: str, role: str, command: Sequence[str], address: str) -> AgentProcess:
+        started = time.time()
+        agent = await self.deployment.launch(command, name, address, faulty=address == self._faulty)
+        self._participants.append(Participant(agent, role, started))
+        return agent
+
+    def _end_together(self, agents: Sequence[AgentProcess], end: Callable[[], float | None]) -> None:
+        now = time.time()
+        at = end()
+        self._mark_ended(agents, at or now)
+        self._postpone_moment(at)
+
+    def _postpone_moment(self, at: float | None) -> None:
+        """Move the last moment to the time of its action, which several hosts must agree on in advance."""
+        if at is not None:
+            self.moments[-1] = replace(self.moments[-1], at=at)
+
+    def _mark_ended(self, agents: Sequence[AgentProcess], at: float) -> None:
+        for participant in self._participants:
+            if participant.agent in agents:
+                participant.killed = at
+
+    @contextmanager
+    def _showing(self, what: str, count: Callable[[], int], total: int) -> Iterator[None]:
+        async def show() -> None:
+            while True:
+                self._progress.step(what, count(), total)
+                await asyncio.sleep(_PROGRESS_INTERVAL)
+
+        showing = asyncio.create_task(show())
+        try:
+            yield
+        finally:
+            showing.cancel()

@@ -1,1 +1,0 @@
-"""Locks on names that are known only at run time. docs/lock-proof.md has the rules and their proof."""

@@ -1,5 +1,0 @@
-"""The process-wide effects of members, for adapters that share their process with a server."""
-
-from rapid.runtime.loop_thread import is_forked
-
-__all__ = ["is_forked"]

@@ -1,1 +1,0 @@
-"""The rendezvous backend ``rapid`` of torchrun; see ``docs/torchrun.md``."""

@@ -1,0 +1,313 @@
+# The long checks, the benchmarks and the release. The Makefile includes this file; `make help-rare` lists its targets.
+
+# for `make paper`: the hosts that run the clusters, and the parts to run; this machine and all parts by default
+INVENTORY ?=
+PARTS ?=
+# seconds for the long checks: first the tests marked so, then random worlds for what is left
+BUDGET ?= 7200
+SEEDS ?= 0-999999
+# for `make worlds`: which random worlds, how many, and the seed of the first
+KIND ?= members
+WORLDS ?= 1000
+FIRST_SEED ?= 0
+WORLD_SEEDS = --seeds $(FIRST_SEED)-$(shell expr $(FIRST_SEED) + $(WORLDS) - 1)
+RUN_WORLDS = $(BIN)/python -m tests.virtual.worlds $(WORLD_SEEDS) --jobs $(JOBS)
+# seconds for each of the four runs of the fuzzer
+FUZZ ?= 60
+# what to mutate: files or folders of rapid/; all modules of scripts/mutation/scopes.toml by default
+MUTANTS ?=
+JOBS ?= 2
+
+# what an interpreter could do otherwise: values, threads, forks and ends; of the protocol a sample is enough
+OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/detection/test_cut_detector.py \
+	tests/protocol/test_node.py tests/protocol/join/test_join_attempt.py tests/protocol/epoch/test_gossip.py \
+	tests/protocol/clusters/test_leaving.py tests/protocol/recovery/test_merge.py tests/simulation/test_world.py \
+	tests/base/test_calling.py tests/member/runtime/test_subscription.py tests/member/runtime/test_shutdowns.py \
+	tests/member/runtime/test_cluster.py tests/member/runtime/test_feed.py tests/member/runtime/test_loop_thread.py \
+	tests/base/test_grpc_import.py tests/member/runtime/test_ordinary_end.py tests/blocking/test_blocking.py tests/base/test_log.py \
+	tests/member/transport/tls tests/cli/test_certs.py tests/base/test_values.py tests/views/test_view.py \
+	tests/features/locking/test_locks.py tests/features/work/test_guard.py tests/features/work/test_cancellation.py tests/features/work/test_bystanders.py
+
+# where the servers for `make kubernetes`, `make prometheus` and `make many-hosts` are installed
+SERVERS ?= build/servers
+CONDA ?= $(firstword $(shell command -v micromamba; command -v mamba; command -v conda; true))
+KUBERNETES_VERSION ?= 1.34.3
+KUBERNETES := $(abspath $(SERVERS))/kubernetes-$(KUBERNETES_VERSION)
+PROMETHEUS := $(abspath $(SERVERS))/prometheus
+PYTORCH := $(abspath $(SERVERS))/pytorch
+WINE = $(BIN)/python -m tests.real.platforms.wine $(SERVERS)/windows
+OPENSSH := $(abspath $(SERVERS))/openssh
+
+.PHONY: verify availability availability-tables coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
+.PHONY: windows macos wine
+.PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers prometheus-servers
+.PHONY: worlds worlds-protocol worlds-status
+.PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
+.PHONY: long-checks package check-package other-python compat neighbours hosts
+
+##@ Long checks
+
+## the long cases of the tests, then random worlds; BUDGET=7200 seconds of them
+verify: $(VENV)/.installed-dev
+	began=$$(date +%s) && \
+	$(MAKE) --no-print-directory verify-cases CASES=verify && $(MAKE) --no-print-directory verify-properties && \
+	left=$$(( $(BUDGET) - $$(date +%s) + began )) && \
+	$(BIN)/rapid simulate --seeds $(SEEDS) --jobs 2 --time-limit $$(( left > 60 ? left : 60 ))
+
+CASES = verify and not bulk
+verify-cases: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest $(IN_PARALLEL) -m '$(CASES)' --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
+
+verify-properties: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest $(IN_PARALLEL) --with-long -m 'hypothesis and not verify' --hypothesis-profile verify \
+		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
+
+# measuring makes the longest tests slower than their usual timeout
+## the branches of the protocol core that its own tests take
+coverage: $(VENV)/.installed-dev
+	rm -rf build/coverage
+	mkdir -p build/coverage
+	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --with-long --timeout 600 $(PYTEST_FLAGS) $(CORE_TESTS)
+	$(BIN)/coverage combine --quiet
+	$(BIN)/coverage json --quiet -o build/coverage/report.json
+	$(BIN)/python -m scripts.branches build/coverage/report.json
+
+# what survives is compared with scripts/mutation/known.toml
+## small faults in the protocol core that the tests must find; MUTANTS=rapid/consensus
+mutants: $(VENV)/.installed-mutants
+	$(BIN)/python -m scripts.mutation.run --jobs $(JOBS) $(MUTANTS)
+
+# what it learns and finds is kept in .fuzz
+## inputs that a fuzzer makes up; FUZZ=60 seconds for each of four runs
+fuzz: $(VENV)/.installed-fuzz
+	$(BIN)/python -m tests.virtual.fuzz.guided codec --seconds $(FUZZ)
+	$(BIN)/python -m tests.virtual.fuzz.guided codec --drawn --seconds $(FUZZ)
+	$(BIN)/python -m tests.virtual.fuzz.guided node --seconds $(FUZZ)
+	$(BIN)/python -m tests.virtual.fuzz.guided node --drawn --seconds $(FUZZ)
+
+# the releases come from git, and their results are kept in build/availability
+## how long faulty members stay and how often healthy work stops, beside the last releases; OPTIONS=--help
+availability: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.virtual.availability $(OPTIONS)
+
+# the section of docs/internals/performance.md, for `make long-checks`
+availability-tables: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.virtual.availability.tables
+
+## schedules and rapid run through kills and stops; installs Celery, and needs Redis
+failover: $(VENV)/.installed-failover
+	@.ci/need redis-server:redis-server
+	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/tools/agent/command tests/features/scheduling/test_schedule.py
+
+# CHANNELS_REDIS=... is a clone of its repository, in place of a download
+## chats behind nginx with real clients, killed workers, and the tests of channels_redis
+web: $(VENV)/.installed-web
+	@.ci/need nginx:nginx-light chromium:chromium
+	$(BIN)/python -m pytest -m web --timeout 600 $(PYTEST_FLAGS) tests/real/web
+	$(BIN)/python -m tests.real.web.channels_redis $(CHANNELS_REDIS)
+
+# OPTIONS="--seconds 60 --seed 1" for the random faults at its end, which otherwise last ten minutes
+## processes on broken networks; needs root on Linux, iproute2 and nftables
+network: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest -m network $(PYTEST_FLAGS) tests/real/network tests/tools/bench/test_faults.py \
+		tests/tools/bench/benchmarks/test_datastore.py
+	$(BIN)/python -m tests.real.network.nemesis $(OPTIONS)
+
+## benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu
+many-hosts: $(VENV)/.installed-dev $(OPENSSH)/.installed
+	OPENSSH=$(OPENSSH) $(BIN)/python -m pytest -m many_hosts --verbose --capture=no \
+		--timeout 600 $(PYTEST_FLAGS) tests/tools/bench/hosts
+
+## the manifest under a real control plane; needs root on Linux, and micromamba or conda
+kubernetes: $(VENV)/.installed-dev kubernetes-servers
+	PATH="$(KUBERNETES)/bin:$$PATH" $(BIN)/python -m pytest -m kubernetes --exitfirst --verbose $(PYTEST_FLAGS) tests/real/deploy
+
+## a real Prometheus discovers and scrapes a cluster; tests of the alert rules
+prometheus: $(VENV)/.installed-dev prometheus-servers
+	PATH="$$PATH:$(PROMETHEUS)/usr/bin" $(BIN)/python -m pytest -m prometheus $(PYTEST_FLAGS) tests/real/deploy
+
+## placement with its tables in a real PostgreSQL server
+postgres: $(VENV)/.installed-dev
+	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
+	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/features/work/test_shared_pools.py tests/features/work/test_libraries.py
+
+# OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
+## calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux
+linearizability: $(VENV)/.installed-dev
+	@.ci/need go:golang-go $(if $(filter --no-partitions,$(OPTIONS)),,ip:iproute2 nft:nftables)
+	$(BIN)/python -m tests.real.linearizability $(OPTIONS)
+
+# in a network of its own, because one of tooz's tests needs a fixed port to be closed
+## the tests of tooz, from its wheel, against the example driver; needs Linux
+tooz: $(VENV)/.installed-dev build/tooz/.installed
+	PYTHONPATH=$(abspath build/tooz) unshare $(if $(filter 0,$(shell id -u)),,--map-root-user) --net \
+		sh -c 'ip link set lo up && $(BIN)/python -m tests.features.locking.tooz_suite $(PYTEST_FLAGS)'
+
+## the rendezvous handler under real PyTorch; needs micromamba or conda
+torchrun-handler: $(PYTORCH)/.installed
+	$(PYTORCH)/bin/python -m pytest --quiet --noconftest --config-file /dev/null --rootdir . -p no:cacheprovider tests/features/torchrun/test_handler.py
+
+## random worlds of one KIND; WORLDS=1000, FIRST_SEED=0; OPTIONS=--help lists the kinds
+worlds: $(VENV)/.installed-dev
+	$(RUN_WORLDS) $(KIND) $(OPTIONS)
+
+## the two kinds of worlds for `rapid status`
+worlds-status: $(VENV)/.installed-dev
+	$(RUN_WORLDS) planned $(OPTIONS)
+	$(RUN_WORLDS) faulty $(OPTIONS)
+
+## the worlds of the protocol, with the options of `rapid simulate`
+worlds-protocol: $(VENV)/.installed-dev
+	$(BIN)/rapid simulate $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
+
+##@ Benchmarks
+
+# small windows and one run each: it shows only that the benchmarks work
+SMOKE := bootstrap bootstrap-cold crash idle churn --nodes 5 --runs 1 --settle 0.2 --window 1 --restarts 1 \
+	--db build/bench-smoke.sqlite
+## every benchmark once, with few processes, and a report
+bench-smoke: $(VENV)/.installed-bench
+	mkdir -p build
+	rm -f build/bench-smoke.sqlite
+	$(BIN)/rapid bench run $(SMOKE) --peers rapid,rapid-embedded --simulated 100
+	$(BIN)/rapid bench run $(SMOKE) --peers kinship || echo "warning: the peer kinship has failed; see the report" >&2
+	$(BIN)/rapid bench report build/bench-smoke.sqlite --out build/bench-smoke
+
+# see docs/internals/benchmarking.md; the report comes to build/paper
+## the paper's experiments and all figures of the manual; INVENTORY=hosts.yml, PARTS=..., OPTIONS=--help
+paper: $(VENV)/.installed-paper
+	$(BIN)/python -m benchmarks.paper $(if $(INVENTORY),--inventory "$(INVENTORY)") $(addprefix --parts ,$(PARTS)) \
+		--pytorch $(PYTORCH)/bin/python $(OPTIONS)
+
+# see benchmarks/README.md; the figures and tables come to build/applications
+## nginx behind the views of several libraries; OPTIONS=... for it
+service-discovery: $(VENV)/.installed-bench
+	$(BIN)/python -m benchmarks.applications.discovery $(OPTIONS)
+
+## a store around a black hole, as root; OPTIONS=... for it
+datastore: $(VENV)/.installed-bench
+	$(BIN)/python -m benchmarks.applications.datastore $(OPTIONS)
+
+## who does exclusive work while faults occur, as root; OPTIONS=... for it
+exclusive: $(VENV)/.installed-bench
+	$(BIN)/python -m benchmarks.exclusive.faults $(OPTIONS)
+
+## locks beside kazoo's on three ZooKeeper servers; needs Debian's package zookeeper; OPTIONS=--help
+bench-locks: $(VENV)/.installed-bench $(VENV)/.uv
+	PYTHON=$(BIN)/python benchmarks/peers/zookeeper/build
+	$(UV) pip install --quiet --python $(BIN)/python --require-hashes -r benchmarks/peers/zookeeper/requirements.txt
+	$(BIN)/python -m benchmarks.locks $(OPTIONS)
+
+## real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux, and micromamba or conda
+torchrun: torchrun-handler
+	$(PYTORCH)/bin/python -m benchmarks.torchrun $(addprefix --backends ,$(BACKENDS)) $(OPTIONS)
+
+##@ Release
+
+## the long checks and the measurements of a release, in about ten hours; it resumes; OPTIONS=--help
+long-checks: $(VENV)/.installed-dev
+	$(BIN)/python -m scripts.release.long_checks $(OPTIONS)
+
+## wheel and sdist into dist/
+package: $(VENV)/.uv
+	rm -rf dist
+	$(UV) build --quiet --build-constraint $(LOCK)
+
+# what is built is built again elsewhere and compared; the wheel is tried where nothing of this directory is, and an
+# extra is added to it as the error messages say
+## the package, checked, built again, installed and tried
+check-package: package $(VENV)/.installed-package
+	rm -rf build/tried
+	$(BIN)/twine check --strict dist/*
+	$(BIN)/python -m scripts.release.description dist/*.whl
+	$(BIN)/python -m scripts.release.archives dist
+	$(BIN)/python -m venv build/tried
+	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) dist/*.whl
+	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) --no-compile 'rapid-membership[bench]'
+	cd build/tried && bin/python -P ../../tests/release/smoke.py
+	build/tried/bin/python -P scripts/release/installed_bench.py
+
+# the wheel that `make package` has left, and the tests of what an interpreter could do otherwise
+## that package, and some tests, under another interpreter: OTHER=python3.13
+other-python: $(VENV)/.uv
+	$(UV) venv --quiet --clear --python $(OTHER) build/other
+	$(UV_INSTALL) --python build/other/bin/python --group quick anyio uvloop "$$(echo dist/*.whl)[analysis,cli,tls]"
+	cd build/other && bin/python -P ../../tests/release/smoke.py
+	build/other/bin/python -m pytest --quiet $(IN_PARALLEL) $(OTHER_TESTS)
+	rm -rf build/other
+
+# see docs/internals/verification.md; OPTIONS=--brief is the short form
+## the tests of earlier releases and upgrades from them, the oldest dependencies, packages beside the library
+compat: $(VENV)/.installed-dev $(VENV)/.uv
+	$(BIN)/python -m tests.compat $(OPTIONS)
+
+# in a network with only loopback, where namespaces are available; needs openssl
+## the wheel under the newest tracing libraries, profilers and debuggers; OPTIONS="--only sentry"
+neighbours: $(VENV)/.installed-dev $(VENV)/.uv
+	$(BIN)/python -m tests.real.neighbours $(OPTIONS) $(PYTEST_FLAGS)
+
+## a member under the newest gevent, freezegun, uWSGI and other tools that patch or embed Python
+hosts: $(VENV)/.installed-dev $(VENV)/.uv
+	$(BIN)/python -m tests.real.neighbours --only hosts $(OPTIONS) $(PYTEST_FLAGS)
+
+# OPTIONS=--brief runs the part that .ci/nightly takes; both need root, or the right to create user namespaces
+## the portable tests with a Windows CPython under Wine; needs Debian on x86-64, and micromamba or conda
+windows: $(VENV)/.installed-dev $(VENV)/.uv wine
+	$(WINE) python.exe -m pytest --part=everyday --timeout 600 $(OPTIONS) $(PYTEST_FLAGS)
+	$(WINE) $(BIN)/python -m pytest --timeout 600 tests/real/platforms/test_mixed.py
+
+## the portable tests under an imitation of macOS
+macos: $(VENV)/.installed-dev
+	@.ci/need ip:iproute2
+	$(BIN)/python -m tests.real.platforms.macos python -m pytest --part=everyday $(OPTIONS) $(PYTEST_FLAGS)
+
+# What the targets above install
+
+wine:
+	@.ci/need /usr/lib/wine/wine64:wine64 wine:wine x86_64-w64-mingw32-ld:binutils-mingw-w64-x86-64 ip:iproute2 nft:nftables
+
+# the server is only unpacked, so that no service starts and no host key or account is created
+$(OPENSSH)/.installed:
+	@command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] || { echo "make many-hosts needs root and apt-get" >&2; exit 1; }
+	apt-get update -qq
+	@.ci/need ssh:openssh-client ip:iproute2 nft:nftables /usr/bin/python3:python3
+	rm -rf $(OPENSSH)
+	mkdir -p $(OPENSSH)
+	cd $(OPENSSH) && apt-get download -qq -o APT::Sandbox::User=root openssh-server \
+		$$(apt-get install --simulate --no-install-recommends openssh-server | awk '/^Inst lib/ { print $$2 }')
+	cd $(OPENSSH) && for package in *.deb; do dpkg-deb --extract $$package . && rm $$package; done
+	@touch $@
+
+kubernetes-servers: $(KUBERNETES)/.installed-with-dns
+	@.ci/need ip:iproute2 nft:nftables
+
+$(KUBERNETES)/.installed-with-dns:
+	@test -n "$(CONDA)" || { echo "the control plane comes from conda-forge: install micromamba, mamba or conda" >&2; exit 1; }
+	rm -rf $(KUBERNETES)
+	$(CONDA) create --quiet --yes --prefix $(KUBERNETES) --override-channels --channel conda-forge \
+		kubernetes-server=$(KUBERNETES_VERSION) kubernetes-client=$(KUBERNETES_VERSION) etcd bubblewrap coredns
+	@touch $@
+
+build/tooz/.installed: examples/tooz_driver/rapid_tooz.py examples/tooz_driver/pyproject.toml | $(VENV)/.uv
+	rm -rf build/tooz
+	$(UV) pip install --quiet --python $(BIN)/python --target build/tooz --only-binary tooz ./examples/tooz_driver \
+		tooz==9.2.0 testtools fixtures etcd3gw sysv-ipc pymemcache redis
+	@touch $@
+
+$(PYTORCH)/.installed: pyproject.toml
+	@test -n "$(CONDA)" || { echo "PyTorch comes from conda-forge: install micromamba, mamba or conda" >&2; exit 1; }
+	test -x $(PYTORCH)/bin/torchrun || $(CONDA) create --quiet --yes --prefix $(PYTORCH) --override-channels \
+		--channel conda-forge python=3.12 'pytorch=2.13=cpu_generic*' pip
+	$(PYTORCH)/bin/python -m pip --disable-pip-version-check --quiet install --editable . pytest
+	@touch $@
+
+prometheus-servers: $(if $(shell command -v prometheus >/dev/null && command -v promtool; true),,$(PROMETHEUS)/.installed)
+
+# Debian's package is only unpacked, so that no service starts
+$(PROMETHEUS)/.installed:
+	@command -v apt-get >/dev/null || { echo "there is no apt-get: put prometheus and promtool on the PATH" >&2; exit 1; }
+	rm -rf $(PROMETHEUS)
+	mkdir -p $(PROMETHEUS)
+	cd $(PROMETHEUS) && { apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; }
+	cd $(PROMETHEUS) && dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb
+	@touch $@

@@ -1,0 +1,126 @@
+"""The long checks and the measurements. Like ``tag.py``, this module needs only the standard library."""
+
+import tomllib
+from pathlib import Path
+from typing import NamedTuple
+
+from scripts.releases import COMMITS
+
+ROOT = Path(__file__).parents[2]
+LIBRARY = ("rapid",)
+
+
+class Check(NamedTuple):
+    what: str
+    command: str
+    minutes: int
+    """An estimate for two cores."""
+    resumes: bool = False
+    """Whether it is one run of pytest, of which a second attempt omits the tests that have passed."""
+    reads: tuple[str, ...] = LIBRARY
+    """The files and folders that it depends on in addition to those that it imports from the checkout.
+
+    Only a check that runs no copy of the library may leave the library out.
+    """
+
+
+def _worlds(what, kind, minutes, options=""):
+    command = f"make worlds KIND={kind} WORLDS=300" + f' OPTIONS="{options}"' * bool(options)
+    return Check(what, command, minutes, reads=())
+
+
+def _paper(what, parts, minutes, options=""):
+    return Check(what, f'make paper PARTS={parts} OPTIONS="--runs 3{options}"', minutes)
+
+
+def _compat(what, options, minutes):
+    return Check(what, f'make compat OPTIONS="{options}"', minutes)
+
+
+def _rolling(what, releases, minutes):
+    return _compat(
+        f"rolling upgrades from {what}", f"--only rolling --releases {' '.join(releases)}", minutes
+    )
+
+
+def _list_mutated():
+    return tuple(
+        tomllib.loads((ROOT / "scripts/mutation/scopes.toml").read_text(encoding="utf-8"))["modules"]
+    )
+
+
+CHECKS = {
+    "members": _worlds("[worlds of real members](#worlds-of-real-members)", "members", 6),
+    "crossed": _worlds("[all features at once](#crossed-worlds) under random faults", "crossed", 20),
+    "locks": _worlds("[locks](lock-proof.md) under random faults", "locks", 6),
+    "leases": _worlds("healthy owners keep their leases while others fail", "leases", 2),
+    "hundreds": _worlds("[large worlds](#large-worlds) of 22 to 300 members", "large", 30),
+    "containers": _worlds("a service on a container platform", "containers", 6, "--platform api"),
+    "planned": _worlds("`rapid status` during planned changes", "planned", 3),
+    "faulty": _worlds("`rapid status` after a fault", "faulty", 3),
+    "protocol": Check(
+        "[random worlds](#random-worlds) of the protocol", "make worlds-protocol WORLDS=5000", 40, reads=()
+    ),
+    "mutants": Check(
+        "mutants of the core's modules that have changed since the last release",
+        f'make mutants MUTANTS="--again --since {list(COMMITS)[-1]}"',
+        30,
+        reads=_list_mutated(),
+    ),
+    "windows": Check("the portable tests and the README's programs under Wine", "make windows", 10),
+    "macos": Check("the portable tests under an imitation of macOS", "make macos", 5),
+    "slow": Check("slow cases and the paper's cluster sizes", "make verify-cases", 35, resumes=True),
+    "bulk": Check(
+        "hundreds of seeds, and [exhaustive searches](#exhaustive-search)",
+        'make verify-cases CASES="verify and bulk"',
+        90,
+        resumes=True,
+    ),
+    "properties": Check("property tests with more examples", "make verify-properties", 8, resumes=True),
+    **{
+        release: _compat(f"the tests and programs of {release}", f"--only behaviour --releases {release}", 7)
+        for release in reversed(list(COMMITS)[-2:])
+    },
+    "rolling": _rolling("[the last two releases](#earlier-releases)", list(COMMITS)[-2:], 5),
+    "rolling-older": _rolling("older releases", list(COMMITS)[1:-2], 7),
+    "compat": _compat(
+        "their names and files, and old and new dependencies", "--only beside upgrade release mixed tests", 10
+    ),
+    "network": Check("real processes under network faults (needs root)", "make network", 30, reads=()),
+    "web": Check(
+        "real clients and web servers, through restarts and kills", "make web", 6, reads=("examples",)
+    ),
+    "failover": Check(
+        "schedules, `rapid run` and `celery beat` through faults", "make failover", 7, reads=()
+    ),
+    "tooz": Check(
+        "the tests of tooz against [the example driver](../guides/locks.md#tooz)",
+        "make tooz",
+        2,
+        reads=("examples/tooz_driver",),
+    ),
+    "fuzz": Check("coverage-guided fuzzing", "make fuzz", 4),
+    "kubernetes": Check(
+        "the manifests under a real control plane (needs root)",
+        "make kubernetes",
+        45,
+        resumes=True,
+        reads=(*LIBRARY, "deploy"),
+    ),
+    "many-hosts": Check("benchmarks over SSH on six hosts (needs root)", "make many-hosts", 15, resumes=True),
+    "neighbours": Check("all tracers, profilers and debuggers", "make neighbours", 20, resumes=True),
+    "torchrun": Check("the rendezvous handler under PyTorch", "make torchrun-handler", 2),
+}
+"""A release needs a valid result of each."""
+OMITTED = ("the mutants of unchanged modules", "the whole suites of older releases")
+FIGURES = {
+    "availability": Check("faults in virtual time", "make availability-tables", 2),
+    "simulated": _paper("the paper's studies", "studies", 5),
+    "peers": _paper("a plain program and other systems", "plain,peers,cold", 26),
+    "faults": _paper("faulty links", "faults", 22),
+    "large": _paper("1,000 and 2,000 members", "slowed", 25, " --peers none"),
+    "busy": _paper("a busy application", "busy,throughput", 48),
+    "work": _paper("exclusive work and calls", "exclusive,calls,locks", 11),
+    "uses": _paper("applications", "publish,discovery,datastore", 15),
+}
+"""The measurements of docs/internals/performance.md. Each gives whole tables."""

@@ -1,9 +1,0 @@
-import pytest
-
-from rapid.bench.store import Store
-
-
-@pytest.fixture
-def store(tmp_path):
-    with Store(tmp_path / "db") as store:
-        yield store

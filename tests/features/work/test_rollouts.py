@@ -1,0 +1,259 @@
+"""The oldest leader and rings with names survive a rollout, and differing options never give two owners."""
+
+import asyncio
+from dataclasses import replace
+from itertools import groupby
+from random import Random
+
+import pytest
+
+import rapid
+from rapid import Endpoint, HashRing, Member, NodeId, View
+from rapid._features.work import assignment
+from rapid.overlay.member import METADATA_LIMIT
+from rapid.testing import VirtualNetwork, virtual
+
+KEYS = range(200)
+
+
+def by_name(view):
+    return view.ring(identity="name")
+
+
+class Ledger:
+    """Records who runs each item, and every instant at which two members did."""
+
+    def __init__(self):
+        self.running, self.starts, self.overlaps = {}, [], []
+
+    def singleton(self, **options):
+        async def app(cluster):
+            async with rapid.singleton(cluster, lambda token: self._run(cluster, "job"), **options):
+                await asyncio.Event().wait()
+
+        return app
+
+    def shards(self, ring):
+        async def app(cluster):
+            async with rapid.shards(cluster, 16, lambda shard, token: self._run(cluster, shard), ring=ring):
+                await asyncio.Event().wait()
+
+        return app
+
+    async def _run(self, cluster, item):
+        if item in self.running:
+            self.overlaps.append(item)
+        self.running[item] = cluster
+        self.starts.append(cluster)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self.running.pop(item, None)
+
+
+def roll_out(seed):
+    """Replace three named replicas in a random order, each before or after its successor has started."""
+    random, ledger, views = Random(seed), Ledger(), {}
+    singleton = ledger.singleton(exclusive=True, oldest=True)
+
+    async def app(cluster):
+        cluster.watch(batch=lambda change: views.setdefault(change.view.version, change.view))
+        await singleton(cluster)
+
+    def names_of_keys(view):
+        return [by_name(view).owner(key).metadata["name"] for key in KEYS]
+
+    async def main(network):
+        def add(name):
+            return network.add(app=app, metadata={"name": name}, announce_age=True)
+
+        replicas = {name: await add(name) for name in "abc"}
+        by_age = list(replicas.values())
+        await network.until(lambda: ledger.running)
+        before = names_of_keys(by_age[0].view)
+        for name in random.sample("abc", 3):
+            if surges := random.random() < 0.5:
+                by_age.append(await add(name))
+                assert names_of_keys(by_age[-1].view) == before
+            await network.stop(replicas[name])
+            if not surges:
+                by_age.append(await add(name))
+            await asyncio.sleep(random.choice([0, 0.5]))
+        await network.until(lambda: ledger.running == {"job": by_age[3]})
+        assert names_of_keys(by_age[-1].view) == before
+
+        leader = None
+        for _, view in sorted(views.items()):
+            assert leader is None or leader not in view or view.leader(oldest=True).node_id == leader.node_id
+            leader = view.leader(oldest=True)
+        owners = [owner for owner, _ in groupby(ledger.starts)]
+        assert (owners, ledger.overlaps) == (sorted(set(owners), key=by_age.index), [])
+
+    VirtualNetwork(seed=seed).run(main)
+
+
+HUNDRED = [pytest.param(range(first, first + 20), marks=pytest.mark.verify) for first in range(0, 100, 20)]
+
+
+@pytest.mark.parametrize("seeds", [range(1), *HUNDRED], ids=str)
+def test_in_a_rollout_the_oldest_leads_until_it_leaves_and_replicas_keep_their_keys(seeds):
+    for seed in seeds:
+        roll_out(seed)
+
+
+@virtual
+async def test_a_founder_leads_in_every_view_while_a_crowd_joins(network):
+    seeds, leaders = [network.address() for _ in range(5)], set()
+    founder = await network.add(seeds[0], seeds=[], announce_age=True)
+    founder.watch(batch=lambda change: leaders.add(change.view.leader(oldest=True)))
+    await asyncio.gather(*(network.add(address, seeds=seeds, announce_age=True) for address in seeds[1:]))
+    await asyncio.sleep(2)
+    assert leaders == {founder.me}
+
+
+@pytest.mark.parametrize("way", ["eviction", "seat", "restart from a state file"])
+@virtual
+async def test_a_leader_that_returns_is_the_youngest(network, way):
+    first, second, third = [await network.add(announce_age=True, durable=way != "eviction") for _ in range(3)]
+    await asyncio.sleep(3)
+    assert first.is_leader(oldest=True)
+    leaders = []
+    third.watch(batch=lambda change: leaders.append(change.view.leader(oldest=True).endpoint))
+    if way == "restart from a state file":
+        await network.crash(first, silent=True)
+        first = await network.restart(first)
+    else:
+        with network.isolate(first):
+            await network.until(lambda: third.view.size == 2)
+    await network.until(
+        lambda: first.status.is_ready and first.view == third.view and second.is_leader(oldest=True)
+    )
+    await asyncio.sleep(3)
+    assert [leader for leader, _ in groupby(leaders)] == [first.endpoint, second.endpoint]
+    await network.crash(second)
+    await network.until(lambda: third.is_leader(oldest=True))
+    await third.update(metadata={"role": "other"})
+    assert third.is_leader(oldest=True)
+    assert third.view.leader(oldest=True, where=lambda one: "role" not in one.metadata) == first.me
+
+
+@virtual
+async def test_only_members_that_announce_their_age_lead_as_the_oldest(network):
+    silent = await network.add()
+    assert (silent.view.leader(oldest=True), silent.me.metadata) == (None, {})
+    with pytest.raises(rapid.SettingsError, match="announce_age"):
+        silent.is_leader(oldest=True)
+    assert (await network.add(announce_age=True)).is_leader(oldest=True)
+    with pytest.raises(rapid.MetadataError):
+        await network.add(announce_age=True, metadata={"a": "b" * (METADATA_LIMIT - 20)})
+
+
+@virtual
+async def test_a_plain_singleton_announces_the_age_by_itself(network):
+    ledger = Ledger()
+    members = [await network.add(app=ledger.singleton(oldest=True))]
+    await network.until(lambda: ledger.running)
+    members += [await network.add(app=ledger.singleton(oldest=True)) for _ in range(3)]
+    await asyncio.sleep(1)
+    await network.stop(members[0])
+    await asyncio.sleep(1)
+    assert ledger.starts == members[:2]
+    assert members[1].is_leader(oldest=True)
+
+
+async def switch(network, ledger, before, after, items):
+    """Replace three members by three with another option."""
+    old = [await network.add(app=before, metadata={"name": name}) for name in "abc"]
+    for name, member in zip("abc", reversed(old), strict=True):
+        await network.add(app=after, metadata={"name": f"new {name}"})
+        for _ in range(2):
+            await asyncio.sleep(3)
+            await network.until(lambda: ledger.overlaps or len(ledger.running) == items)
+            if member in network.members:
+                await network.stop(member)
+
+
+def switch_option(kind, seed):
+    ledger = Ledger()
+    if kind == "singleton":
+        apps = [ledger.singleton(exclusive=True, name="b", oldest=oldest) for oldest in (True, False)]
+    else:
+        apps = [ledger.shards(ring) for ring in (View.ring, by_name)]
+    items = 1 if kind == "singleton" else 16
+    VirtualNetwork(seed=seed).run(lambda network: switch(network, ledger, *apps, items))
+    return ledger.overlaps
+
+
+# a singleton can overlap only if the seed's node ids give the two rules different leaders
+SEEDS = {"singleton": range(4), "shards": [0]}
+
+
+@pytest.mark.parametrize("kind", ["singleton", "shards"])
+def test_members_that_differ_in_the_option_never_share_an_item(kind):
+    assert not any(switch_option(kind, seed) for seed in SEEDS[kind])
+
+
+@pytest.mark.verify
+@pytest.mark.parametrize("kind", ["singleton", "shards"])
+def test_without_the_rule_in_the_offer_they_would(kind, monkeypatch):
+    forgotten = property(lambda self: "", lambda self, rule: None)
+    monkeypatch.setattr(assignment.Assignment, "rule", forgotten, raising=False)
+    assert any(switch_option(kind, seed) for seed in SEEDS[kind])
+
+
+@virtual
+async def test_a_ring_that_changes_its_identity_ends_the_context(network):
+    [member] = await network.start(1)
+
+    def ring(view):
+        return view.ring(identity="name" if view.version > 1 else None)
+
+    with pytest.raises(rapid.SettingsError, match="identity"):
+        async with rapid.shards(member, 1, lambda *_: asyncio.Event().wait(), ring=ring):
+            await asyncio.sleep(10)
+
+
+def member(port, **metadata):
+    return Member(Endpoint("host", port), NodeId(bytes([port]) * 16), metadata)
+
+
+def owners(ring):
+    return [ring.owner(key).endpoint.port for key in KEYS]
+
+
+def test_a_member_without_a_name_draws_by_its_endpoint():
+    members = [member(1), member(2, name=""), member(3, other="a")]
+    assert owners(HashRing(members, identity="name")) == owners(HashRing(members))
+
+
+def test_of_members_with_one_name_only_one_is_in_the_ring():
+    other, low, high = member(1, name="a"), member(2, name="b"), member(3, name="b")
+    aged = member(3, name="b", **{"rapid.joined": "7:03030303"})
+    drained = member(2, name="b", weight="0")
+    for members, holder in (
+        ([low, high], low),
+        ([high, low], low),
+        ([low, aged], aged),
+        ([drained, high], high),
+    ):
+        assert HashRing([other, *members], identity="name").members == (other, holder)
+
+
+def test_a_shard_follows_its_name_to_a_new_address_in_one_view():
+    view = View("ab" * 16, 1, "", (member(1, name="a"),), follows_offers=True)
+    choose = assignment.ByRing(by_name, even=False)
+    choose.fix_identity(view)
+    assert choose(view, [0]) == {0: Endpoint("host", 1)}
+    assert choose(replace(view, members=(member(2, name="a"),)), [0]) == {0: Endpoint("host", 2)}
+    assert choose(replace(view, follows_offers=False), [0]) == {0: None}  # beside 0.1.0
+
+
+@virtual
+async def test_with_require_quorum_a_leader_that_is_cut_off_steps_down(network):
+    members = await network.start(3)
+    await asyncio.sleep(3)
+    [leader] = (one for one in members if one.is_leader(require_quorum=True))
+    with network.partition(*([one] for one in members)):
+        await network.until(lambda: not leader.is_leader(require_quorum=True))
+        assert (leader.status.state, leader.is_leader()) == (rapid.MemberState.QUORUM_LOST, True)
+    await network.until(lambda: sum(one.is_leader(require_quorum=True) for one in members) == 1)

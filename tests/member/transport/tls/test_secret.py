@@ -1,0 +1,307 @@
+"""TLS from a shared secret: who joins, which secrets are refused, and where a secret never appears."""
+
+import base64
+import os
+import pickle
+import random
+import shutil
+import string
+import sys
+import threading
+import traceback
+from collections import Counter
+from contextlib import AsyncExitStack
+from dataclasses import asdict, astuple
+
+import pytest
+from cryptography import x509
+from structlog.testing import capture_logs
+
+from rapid import TLS, Cluster, Endpoint, Settings, SettingsError, TLSError
+from rapid._member.transport.credentials import Credentials
+from rapid._member.transport.secret import list_doubts, parse_secrets
+from rapid._member.transport.tls import Material, load
+from tests.member.transport.test_transport import Peer
+from tests.support.joining import fail_to_join
+from tests.support.library_loop import on_library_loop
+from tests.support.processes import run_command, run_python
+from tests.support.waiting import until
+
+OLD = "9f3c71e08ab4d25c6e1f70b39a48cd52e7061bf9843a5dc2079e6b1f48d3a5c0"
+NEW = "Zr4+k1Qx/8bT0vLm7WcY2eHs9uJd5nPa3gXo6iFq0Bw="
+HERE = "127.0.0.1:0"
+
+
+@pytest.fixture(autouse=True)
+def no_secret_in_the_environment(monkeypatch):
+    monkeypatch.delenv("RAPID_SECRET", raising=False)
+    monkeypatch.delenv("RAPID_SECRET_FILE", raising=False)
+
+
+async def start(stack, tls, *seeds, **settings):
+    cluster = Cluster(HERE, seeds=[s.endpoint for s in seeds], tls=tls, settings=Settings.local(**settings))
+    stack.push_async_callback(cluster.close)
+    await cluster.start()
+    return cluster
+
+
+@on_library_loop
+async def test_members_in_the_middle_of_a_rotation_form_one_cluster():
+    async with AsyncExitStack() as stack:
+        a = await start(stack, TLS.from_secret(OLD, NEW))
+        b = await start(stack, pickle.loads(pickle.dumps(TLS.from_secret(NEW, OLD))), a)
+        await until(lambda: a.view == b.view and a.view.size == 2)
+
+
+@on_library_loop
+@pytest.mark.parametrize(
+    ("secrets", "told"),
+    [
+        ([NEW], "handshake failed: the secrets differ"),
+        # the joiner trusts the seed, so only the seed's check keeps it out
+        ([NEW, OLD], "perhaps the secrets differ"),
+        ([], "needs a secret"),
+    ],
+)
+async def test_a_process_without_the_secret_stays_out_and_is_told_why(secrets, told):
+    async with AsyncExitStack() as stack:
+        seed = await start(stack, TLS.from_secret(OLD))
+        await fail_to_join(
+            HERE, told, seeds=[seed.endpoint], tls=TLS.from_secret(*secrets) if secrets else None
+        )
+        assert (seed.view.size, seed.stats.get("streams_accepted", 0)) == (1, 0)
+
+
+def test_every_release_derives_the_same_authority():
+    authority = x509.load_pem_x509_certificate(load(TLS.from_secret(OLD)).ca)
+    assert authority.subject.rfc4514_string() == "CN=rapid bf0a3a85cff72ff717d6aa16a7a99814"
+
+
+@pytest.mark.parametrize(
+    "weak",
+    [
+        "",
+        " \n",
+        "hunter2",
+        OLD[:31],
+        "x" * 64,
+        "password" * 8,
+        "0123456789abcdef" * 4,
+        "abcdefghijklmnopqrstuvwxyz0123456789",
+        "change-me-to-a-long-random-value-in-production",
+        "correct horse battery staple and some more words",
+        "$(openssl rand -hex 32)",
+        "${RAPID_SECRET_OF_THE_PRODUCTION_CLUSTER}",
+        "/run/secrets/the-secret-of-the-rapid-cluster",
+        bytes(32),
+        bytes(range(64)),
+        None,
+    ],
+)
+def test_a_weak_secret_is_refused_with_the_command_for_a_good_one(weak):
+    for secrets in ([weak], [OLD, weak]):
+        with pytest.raises(TLSError, match="openssl rand -hex 32"):
+            TLS.from_secret(*secrets)
+
+
+def test_random_secrets_are_accepted():
+    source = random.Random(1)
+    for _ in range(300):
+        raw = source.randbytes(32)
+        for form in (raw, raw.hex(), raw.hex()[:32], base64.b64encode(raw), base64.urlsafe_b64encode(raw)):
+            assert len(parse_secrets("secret", [form])) == 1
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{OLD},{NEW}",
+        f" {OLD}, {NEW},\n",
+        f'"{OLD} {NEW}"',
+        f'["{OLD}", "{NEW}"]',
+        f"\ufeff{OLD}\r\n\r\n{NEW}\r\n".encode(),
+        f"# in use\n{OLD}  # since May\n{NEW}\n#{OLD[::-1]}\n{OLD}",
+    ],
+)
+def test_secrets_are_read_as_people_write_them(text):
+    assert parse_secrets("secret", [text]) == [OLD.encode(), NEW.encode()]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
+def test_a_file_gives_the_same_authority_as_its_text(tmp_path, encoding):
+    (path := tmp_path / "secret").write_bytes(f"# cl\u00e9\r\n{OLD}\r\n".encode(encoding))
+    assert authorities(TLS.from_secret_file(path)) == authorities(TLS.from_secret(OLD))
+
+
+def authorities(tls):
+    return [each.subject for each in x509.load_pem_x509_certificates(load(tls).ca)]
+
+
+@pytest.mark.parametrize(
+    ("contents", "told"),
+    [
+        (b"", "empty"),
+        (f"RAPID_SECRET={OLD}".encode(), "without 'RAPID_SECRET='"),
+        (random.Random(1).randbytes(32), "openssl rand"),
+        (b"a" * 70_000, "larger than"),
+    ],
+    ids=["empty", "variables", "binary", "large"],
+)
+def test_a_wrong_file_is_named(tmp_path, contents, told):
+    (path := tmp_path / "secret").write_bytes(contents)
+    with pytest.raises(TLSError, match=told) as caught:
+        TLS.from_secret_file(path)
+    assert str(path) in str(caught.value)
+
+
+@pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="no named pipes")
+def test_a_pipe_is_read_once(tmp_path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    threading.Thread(target=pipe.write_text, args=[OLD], daemon=True).start()
+    tls = TLS.from_secret_file(pipe)
+    pipe.unlink()
+    assert authorities(tls) == authorities(TLS.from_secret(OLD))
+
+
+def test_a_spoilt_file_leaves_the_previous_secret_in_use(tmp_path):
+    (path := tmp_path / "secret").write_text(OLD)
+    credentials = Credentials(TLS.from_secret_file(path), stats := Counter())
+    before = credentials.channel()
+    path.write_text(NEW[:20])
+    with capture_logs() as logs:
+        assert credentials.channel() is before
+    assert stats == {"certificates_rejected": 1}
+    assert "too weak" in logs[0]["reason"]
+    assert NEW[:20] not in str(logs)
+
+
+def test_the_environment_gives_the_secret_or_its_file(monkeypatch, tmp_path):
+    assert TLS.from_environment(required=False) is None
+    with pytest.raises(TLSError, match="RAPID_SECRET: not set"):
+        TLS.from_environment()
+    monkeypatch.setenv("RAPID_SECRET", "")
+    with pytest.raises(TLSError, match="RAPID_SECRET: the secret is empty"):
+        TLS.from_environment(required=False)
+    (path := tmp_path / "secret").write_text(f"{OLD}\n{NEW}\n")
+    monkeypatch.setenv("RAPID_SECRET_FILE", str(path))
+    from_file = TLS.from_environment()
+    monkeypatch.setenv("RAPID_SECRET", f"{OLD},{NEW}")
+    with pytest.raises(TLSError, match="RAPID_SECRET_FILE is set too"):
+        TLS.from_environment()
+    monkeypatch.delenv("RAPID_SECRET_FILE")
+    assert authorities(from_file) == authorities(TLS.from_environment())
+    assert len(authorities(from_file)) == 2
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        lambda: TLS.from_secret(OLD[:30]),
+        lambda: TLS.from_secret(OLD + "\udcff"),
+        lambda: TLS.from_secret([OLD]),
+        lambda: TLS.from_secret_file(OLD),
+        lambda: TLS.from_secret_file(NEW),
+        lambda: Cluster(HERE, tls=OLD),
+    ],
+)
+def test_no_error_quotes_a_secret(mistake):
+    with pytest.raises(SettingsError) as caught:
+        mistake()
+    printed = "".join(traceback.format_exception(caught.value))
+    assert OLD[:12] not in printed
+    assert NEW[:12] not in printed
+
+
+@on_library_loop
+async def test_an_open_port_beside_a_secret_in_the_environment_says_what_is_missing(monkeypatch):
+    monkeypatch.setenv("RAPID_SECRET", OLD)
+    with capture_logs() as logs:
+        member = Peer()
+        await member.transport.bind(Endpoint("0.0.0.0", 0))
+        await member.transport.close()
+    assert "needs tls=rapid.TLS.from_environment()" in logs[0]["consequence"]
+
+
+def test_a_missing_package_names_the_extra(monkeypatch):
+    monkeypatch.setitem(sys.modules, "cryptography.hazmat.primitives", None)
+    with pytest.raises(TLSError, match=r"rapid-membership\[tls\]"):
+        TLS.from_secret(OLD)
+
+
+WATCHED = """
+import asyncio, logging, os, sys, rapid
+def watch(event, arguments):
+    if event == "open" and arguments[2] & (os.O_WRONLY | os.O_RDWR) or event == "subprocess.Popen":
+        print("WROTE", arguments)
+sys.addaudithook(watch)
+logging.basicConfig(level="DEBUG", stream=sys.stdout)
+async def main():
+    print(tls := rapid.TLS.from_environment())
+    async with rapid.Cluster("127.0.0.1:0", tls=tls) as a:
+        async with rapid.Cluster("127.0.0.1:0", seeds=[a.endpoint], tls=tls) as b:
+            print("size", b.view.size)
+asyncio.run(main())
+"""
+
+
+def test_a_member_writes_no_file_and_logs_no_key():
+    done = run_python("-B", "-c", WATCHED, env={**os.environ, "RAPID_SECRET": OLD})
+    assert "size 2" in done.stdout
+    assert not [text for text in ("WROTE", OLD, "PRIVATE KEY") if text in done.stdout + done.stderr]
+
+
+def test_random_passwords_are_accepted_whole_and_can_be_rotated():
+    source = random.Random(1)
+    for length in (32, 40, 64) * 200:
+        password = "".join(
+            source.choices(string.ascii_letters + string.digits + string.punctuation, k=length)
+        )
+        [secret] = parse_secrets("secret", [password])
+        assert secret.decode() in password
+        assert not list_doubts([secret], [password])
+        if not password.startswith(("#", ",#")):  # beside another secret, that is a comment
+            assert parse_secrets("secret", [f"{OLD}\n{password}"]) == [OLD.encode(), secret]
+
+
+@pytest.mark.parametrize(
+    "text", [f"{OLD},{NEW[:20]}", f"{NEW},${{NEXT}}", f"#{OLD}", f'"{NEW[:31]}"', f"{OLD[:20]},{OLD[20:40]}"]
+)
+def test_a_mistake_in_a_list_is_not_taken_for_a_password(text):
+    with pytest.raises(TLSError):
+        parse_secrets("secret", [text])
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "donotusethisdefaultvalueinrealdeployments",
+        "AnotherLongPassphraseOfTheStagingShop42",
+        "mnbvcxzlkjhgfdsapoiuytrewq0987654321",
+        "/srv/k8s/shop-eu2/v3/b81c0d/rapid_2031/token9",
+        "arn:aws:secretsmanager:eu-west-2:730194826455:secret:shop-Xq81Lz",
+        "op://3xk7q2vd9/4mz8w1hb6t/credential5",
+        f"{NEW[:20]}!{NEW[20:]},{OLD[:20]}?,{OLD[20:40]}!{OLD[40:]}",
+        f"# cl\u00e9\n{OLD}\n".encode(),
+        OLD.encode("utf-16"),
+    ],
+)
+def test_a_doubtful_secret_is_used_as_it_is_with_a_warning(value):
+    assert parse_secrets("secret", [value]) == [value if isinstance(value, bytes) else value.encode()]
+    with capture_logs() as logs:
+        assert len(load(TLS.from_secret(value)).doubts) == 1
+    assert [entry["event"] for entry in logs] == ["a secret is doubtful"]
+    assert str(value)[5:20] not in str(logs)
+
+
+def test_no_dictionary_shows_the_key_and_pickles_of_0_4_load():
+    tls = TLS.from_secret(OLD)
+    assert "PRIVATE KEY" not in repr([tls, asdict(tls), astuple(tls), load(tls)])
+    (material := Material.__new__(Material)).__setstate__([b"ca", b"certificate", b"key", frozenset(), ()])
+    assert (material.key, material.doubts) == (b"key", ())
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl")
+def test_a_strict_verifier_accepts_the_certificates(tmp_path):
+    (ca := tmp_path / "ca").write_bytes(load(TLS.from_secret(NEW, OLD)).ca)
+    (member := tmp_path / "member").write_bytes(load(TLS.from_secret(OLD)).certificate)
+    assert run_command("openssl", "verify", "-x509_strict", "-CAfile", str(ca), str(member)).returncode == 0

@@ -1,0 +1,1 @@
+"""Real processes, networks, servers and other systems."""

@@ -1,0 +1,1 @@
+"""The manual, the examples and the scripts."""

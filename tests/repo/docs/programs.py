@@ -1,0 +1,23 @@
+"""Loads what a page's Python blocks define. It needs no Markdown parser, so any test may use it."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+import rapid
+
+DOCS = Path(__file__).parents[3] / "docs"
+
+
+def defined_by(page: str, *marks: str) -> dict[str, Any]:
+    """Run the blocks that contain one of the marks, in order, and return their names."""
+    text = next(DOCS.rglob(page)).read_text(encoding="utf-8")
+    programs = re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    assert all(any(mark in program for program in programs) for mark in marks), f"{page} lacks one of {marks}"
+    names: dict[str, Any] = {"__name__": "page", "rapid": rapid}
+    for program in programs:
+        if any(mark in program for mark in marks):
+            exec(compile(program, page, "exec"), names)
+    return names

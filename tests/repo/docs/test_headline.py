@@ -1,0 +1,50 @@
+"""The README's headline figures are those of the performance page."""
+
+import re
+
+import pytest
+
+from benchmarks.paper.documents import MARKED
+
+from .blocks import ROOT
+
+NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
+
+
+def read_tables(text):
+    """Return the cells of each marked table, by row, without the header and the first column."""
+    return [
+        [line.split("|")[2:-1] for line in match["content"].splitlines() if line.startswith("| ")][1:]
+        for match in MARKED.finditer(text)
+    ]
+
+
+def is_repeated(readme, page):
+    """Return whether one row or column of the page has all figures of the README, in their order."""
+    (headline,) = read_tables(readme)
+    figures = [figure for (cell,) in headline for figure in NUMBER.findall(cell)]
+    assert figures
+    for rows in read_tables(page):
+        for cells in (*rows, *zip(*rows, strict=True)):
+            left = (figure for cell in cells for figure in NUMBER.findall(cell))  # a cell may have a range
+            if all(figure in left for figure in figures):
+                return True
+    return False
+
+
+def test_the_headline_figures_are_those_of_the_performance_page():
+    readme, page = (
+        (ROOT / name).read_text(encoding="utf-8") for name in ("README.md", "docs/internals/performance.md")
+    )
+    assert is_repeated(readme, page), "make paper OPTIONS=--write-docs writes both"
+
+
+@pytest.mark.parametrize(
+    ("bootstrap", "crash", "expected"),
+    [("0.9", "1.8", True), ("0.9", "1.7", False), ("1.8", "0.9", False), ("0.9", "14", False)],
+)
+def test_the_check_finds_a_figure_that_differs(bootstrap, crash, expected):
+    readme = f"| quantity | result |\n|---|---|\n| forming 100 | {bootstrap} s |\n| crash | {crash} s |"
+    page = "| | rapid | other |\n|---|---|---|\n| bootstrap | 0.9 | 4 |\n| crash | 1.8 | 14 |"
+    marked = (f"<!-- figures: name -->\n{table}\n<!-- end -->" for table in (readme, page))
+    assert is_repeated(*marked) == expected

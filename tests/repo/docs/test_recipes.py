@@ -1,0 +1,154 @@
+"""What the recipes define for web servers and workers does what the page says."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from importlib import import_module
+from pathlib import Path
+from queue import SimpleQueue
+from types import SimpleNamespace
+
+import grpc
+import httpx2
+import pytest
+from fastapi.testclient import TestClient
+
+import rapid
+from rapid import blocking
+from tests.support.waiting import wait_until
+
+from .blocks import ROOT, python
+from .page_runner import ENGINES
+from .programs import defined_by
+
+LOCAL = rapid.Settings.local()
+PROGRAMS = {
+    "web": "CurrentRing",
+    "shop": "from flask",
+    "hooks": "def post_worker",
+    "tasks": "from celery",
+    "drain": "draining",
+}
+"""The modules of the page that are tested here, each with what only its code has."""
+
+
+@pytest.fixture(autouse=True)
+def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """The programs can be imported, and are forgotten at the end."""
+    blocks = python(ROOT / "docs/guides/applications.md")
+    for name, mark in PROGRAMS.items():
+        (code,) = (block.code for block in blocks if mark in block.code)
+        (tmp_path / f"{name}.py").write_text(code, encoding="utf-8")
+    monkeypatch.setattr(sys, "path", [str(tmp_path), *sys.path, str(ENGINES)])
+    yield
+    for name in PROGRAMS:
+        sys.modules.pop(name, None)
+
+
+@pytest.fixture
+def agent(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> Iterator[blocking.Cluster]:
+    """The seed of the workers."""
+    # the programs have the default settings, and leases must be equal
+    settings = rapid.Settings.local(lease=rapid.Settings().lease)
+    name = getattr(request, "param", "")
+    with blocking.Cluster("127.0.0.1:0", settings=settings, cluster_name=name) as cluster:
+        monkeypatch.setenv("SEEDS", str(cluster.endpoint))
+        yield cluster
+
+
+def test_the_fastapi_service_finds_the_owner_of_a_user(agent: blocking.Cluster) -> None:
+    with TestClient(import_module("web").app) as client:
+        size = client.get("/cluster").json()["size"]
+        found = client.get("/users/ann").json()
+        metrics = client.get("/metrics").text
+    assert size == 2
+    assert found["is_me"] == (found["owner"] != str(agent.endpoint))
+    assert "rapid_cluster_size 2.0" in metrics
+
+
+def test_the_fastapi_consumers_run_all_shards_beside_an_agent(agent: blocking.Cluster) -> None:
+    with TestClient(import_module("examples.sharded_orders").app) as client:
+        found = wait_until(lambda: (shards := client.get("/shards").json())["running"] and shards, every=0.1)
+        assert client.get("/cluster").json()["size"] == 2
+    assert len(found["owners"]) == 12
+    assert set(found["owners"].values()) == {found["me"]}
+    assert set(found["running"]) == set(found["owners"])
+
+
+@pytest.mark.parametrize("agent", ["shop"], indirect=True)
+def test_a_worker_of_gunicorn_joins_and_leaves(agent: blocking.Cluster) -> None:
+    hooks, shop = import_module("hooks"), import_module("shop")
+    hooks.post_worker_init(SimpleNamespace())
+    assert agent.wait_for(size=2, timeout=10.0).size == 2
+    assert shop.find("ann") == {"owner": str(shop.cluster.endpoint), "is_me": True}
+    hooks.worker_exit(None, SimpleNamespace())
+    agent.wait_for(predicate=lambda view: view.size == 1, timeout=10.0)
+
+
+@pytest.mark.parametrize("agent", ["shop"], indirect=True)
+def test_a_process_of_celery_joins_and_leaves(agent: blocking.Cluster) -> None:
+    tasks = import_module("tasks")
+    tasks.join(sender=None)
+    assert str(agent.endpoint) in tasks.members()
+    assert len(tasks.members()) == 2
+    tasks.leave(sender=None)
+    agent.wait_for(predicate=lambda view: view.size == 1, timeout=10.0)
+
+
+def test_a_member_that_is_stopped_finishes_its_jobs_before_it_leaves(
+    agent: blocking.Cluster, tmp_path: Path
+) -> None:
+    changes = agent.changes(timeout=20.0)
+    command = [sys.executable, str(tmp_path / "drain.py"), "127.0.0.1:0", str(agent.endpoint)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as member:
+        assert member.stdout is not None
+        assert member.stdout.readline() == "job 0\n"
+        member.terminate()
+        printed = member.stdout.read().splitlines()
+    assert member.returncode == 0
+    _, joined, updated, left = (next(changes) for _ in range(4))
+    assert isinstance(joined, rapid.ViewChange)
+    assert isinstance(updated, rapid.ViewChange)
+    assert isinstance(left, rapid.ViewChange)
+    assert [one.metadata for one in updated.updated] == [{"role": "worker", "draining": "yes"}]
+    assert [one.left for one in left.removed] == [True]
+    assert printed[-2:] == [f"draining since view {updated.view.version}", "all jobs are done"]
+
+
+async def test_the_probes_answer_before_the_member_has_started() -> None:
+    transport = httpx2.ASGITransport(defined_by("applications.md", "Health(cluster)")["probes"])
+    async with httpx2.AsyncClient(transport=transport, base_url="http://here") as client:
+        assert (await client.get("/livez")).json()["state"] == "joining"
+        assert (await client.get("/readyz")).status_code == 503
+
+
+def test_the_consumers_on_threads_handle_each_shard() -> None:
+    consume = defined_by("applications.md", "blocking.shards")["consume"]
+    handled: SimpleQueue[str] = SimpleQueue()
+    with ThreadPoolExecutor(1) as threads, blocking.Cluster("127.0.0.1:0", settings=LOCAL) as cluster:
+        consuming = threads.submit(consume, cluster, ["x", "y"], handled.put)
+        waiting = {"x", "y"}
+        while waiting:
+            waiting.discard(handled.get(timeout=40))
+        cluster.leave()
+        consuming.result(timeout=40)
+
+
+async def test_the_grpc_client_calls_a_member() -> None:
+    async def hello(request: bytes, context: object) -> bytes:
+        return b"Hello, " + request
+
+    server = grpc.aio.server()
+    metadata = {"role": "greeter", "grpc": str(server.add_insecure_port("127.0.0.1:0"))}
+    handlers = {"Hello": grpc.unary_unary_rpc_method_handler(hello)}
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Greeter", handlers)])
+    await server.start()
+    try:
+        async with rapid.Cluster("127.0.0.1:0", metadata=metadata, settings=LOCAL) as cluster:
+            greet = defined_by("applications.md", "FollowingChannel")["greet"]
+            assert await greet(cluster, "ann") == (b"Hello, all", b"Hello, ann")
+    finally:
+        await server.stop(None)

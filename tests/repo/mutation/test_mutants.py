@@ -1,0 +1,45 @@
+"""Which functions count as changed, how a mutant is named, and that a trial tells killed from surviving."""
+
+import os
+
+import pytest
+
+from scripts.mutation.mutants import changed_functions, changed_lines
+from scripts.mutation.run import ROOT
+from tests.support.processes import run_python
+
+BEFORE = "def same(): return 1\nclass A:\n    def edited(self): return 1\n    def gone(self): pass\n"
+AFTER = "# moved\ndef same():\n    return 1\ndef new(): pass\nclass A:\n    def edited(self): return 2\n"
+TRIAL = """
+import sys
+from scripts.mutation.mutants import Mutant, Variant
+from scripts.mutation.trial import find_survivors
+bodies = {"wrong": "return 0", "endless": "while True: pass", "same": "return n + n"}
+variants = [
+    Variant(Mutant("twice.py", "twice", "", name), f"def twice(n):\\n {body}", range(2, 3))
+    for name, body in bodies.items()
+]
+survivors = find_survivors("twice.py", variants, ["-p", "tests.conftest", "test_twice.py"])
+print("survivors:", *(variant.mutant.now for variant in survivors))
+"""
+
+
+def test_new_and_edited_functions_count_and_comments_and_layout_do_not():
+    assert changed_functions(BEFORE, AFTER) == ["new", "A.edited"]
+
+
+def test_a_mutant_is_named_by_the_lines_that_it_changes():
+    before, after = (f"def f(a):\n    return a {sign} 1" for sign in ("<", "<="))
+    assert changed_lines(before, after) == ("return a < 1", "return a <= 1")
+
+
+@pytest.mark.parametrize(("expected", "told"), [(4, "survivors: same\n"), (5, "fails without a mutant")])
+def test_a_mutant_is_killed_only_by_a_test_that_passes_without_it(tmp_path, expected, told):
+    (tmp_path / "twice.py").write_text("def twice(n):\n    return 2 * n\n")
+    (tmp_path / "test_twice.py").write_text(
+        f"from twice import twice\ndef test(): assert twice(2) == {expected}"
+    )
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    done = run_python("-c", TRIAL, cwd=tmp_path, env=environment, check=False)
+    assert told in done.stdout + done.stderr
+    assert (done.returncode == 0) == (expected == 4)

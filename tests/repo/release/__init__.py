@@ -1,0 +1,1 @@
+"""The tests of ``scripts/release`` and of the project's files."""

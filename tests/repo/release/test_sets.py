@@ -1,0 +1,105 @@
+"""Every test case runs in ``.ci/run``, in ``.ci/nightly`` or in the long checks.
+
+The selections come from the commands that the three sets really run.
+"""
+
+import json
+import os
+import shlex
+import tomllib
+from collections import defaultdict
+from typing import NamedTuple
+
+import pytest
+
+from scripts.release.checks import CHECKS
+from tests.support.parts import names_of
+from tests.support.processes import ROOT, run_command, run_python
+from tests.support.requirements import require
+
+PYTEST = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["tool"]["pytest"]["ini_options"]
+# the outer make must not pass its variables on
+VARIABLES = {"PATH": os.environ["PATH"], "HOME": os.environ.get("HOME", "")}
+
+
+class Run(NamedTuple):
+    """What one call of pytest selects."""
+
+    markers: str
+    parts: set[str]
+    paths: set[str]
+
+    def selects(self, case, markers, part):
+        return (
+            (not self.paths or not self.paths.isdisjoint(names_of(case)))
+            and (not self.parts or part in self.parts)
+            and eval(self.markers, {}, defaultdict(bool, dict.fromkeys(markers, True)))
+        )
+
+
+def parse_run(line):
+    """Return the selection of a command, or None unless it is pytest's and takes whole groups of cases."""
+    start, _, arguments = line.partition(" -m pytest ")
+    words = shlex.split(arguments)
+    is_imitated = "tests.real.platforms." in start  # those runs take only portable.toml
+    if not words or is_imitated or any(word.startswith(("-k", "--ignore", "--deselect")) for word in words):
+        return None
+    words = [*PYTEST["addopts"], *words]
+    markers = [words[at + 1] for at, word in enumerate(words) if word == "-m"][-1]
+    parts = {word.removeprefix("--part=") for word in words if word.startswith("--part=")}
+    return Run(markers, parts, {word for word in words if word.startswith("tests/")})
+
+
+def list_runs(commands):
+    """Return the calls of pytest that these commands of make would make."""
+    runs = []
+    for words in map(shlex.split, commands):
+        arguments = words[words.index("make") + 1 :]
+        recipe = run_command("make", "--dry-run", *arguments, cwd=ROOT, env=VARIABLES).stdout
+        runs += filter(None, map(parse_run, recipe.replace("\\\n", " ").splitlines()))
+    return runs
+
+
+def find_homeless(cases, commands):
+    runs = list_runs(commands)
+    return [case[0] for case in cases if not any(run.selects(*case) for run in runs)]
+
+
+@pytest.fixture(scope="module")
+def commands():
+    listed = (run_command(ROOT / ".ci" / name, "--list", env=VARIABLES) for name in ("run", "nightly"))
+    each = [line for done in listed for line in done.stdout.splitlines()]
+    return [*each, *(check.command for check in CHECKS.values())]
+
+
+@pytest.mark.timeout(600)
+def test_every_case_belongs_to_a_set(commands, tmp_path):
+    require("ortools")  # without it, files are skipped that other interpreters run
+    run_python("-m", "pytest", "--collect-only", "-qq", "-m", "", f"--cases={tmp_path / 'cases'}", cwd=ROOT)
+    cases = json.loads((tmp_path / "cases").read_text())
+    assert {"test_sets.py", "test_node.py"} <= {case.partition("::")[0].split("/")[-1] for case, *_ in cases}
+    # a file that skips itself here needs a run that names it, in an environment of its own
+    named = {path for run in list_runs(commands) for path in run.paths}
+    assert [case for case, *_ in cases if "::" not in case and case not in named] == []
+    assert find_homeless([case for case in cases if "::" in case[0]], commands) == []
+
+
+@pytest.mark.parametrize("target", ["hosts", "neighbours", "windows", "macos"])
+def test_the_cases_that_need_a_runner_of_their_own_belong_to_a_set(commands, target):
+    assert {f"make {target}", f"make {target} 'PYTEST_FLAGS=-n 4'"} & set(commands)
+
+
+def test_the_check_finds_a_case_in_no_set():
+    commands = ["nice make test", "make verify-cases", "make web", "make kubernetes PYTEST_FLAGS='-k one'"]
+    found = [
+        ("tests/test_a.py::everyday", [], "everyday"),
+        ("tests/test_a.py::long", ["verify"], "real"),
+        ("tests/real/web/test_a.py::web", ["web"], "everyday"),
+    ]
+    lost = [
+        ("tests/test_a.py::in_another_part", [], "real"),
+        ("tests/test_a.py::with_another_marker", ["verify", "bulk"], "everyday"),
+        ("tests/test_a.py::in_another_folder", ["web"], "everyday"),
+        ("tests/real/deploy/test_a.py::without_the_keyword", ["kubernetes"], "real"),
+    ]
+    assert find_homeless(found + lost, commands) == [case for case, *_ in lost]

@@ -1,0 +1,281 @@
+"""``make paper``: its plan, the report, and the tables of the docs."""
+
+import argparse
+from dataclasses import replace
+
+import pytest
+
+from benchmarks import output
+from benchmarks.output import Result
+from benchmarks.paper import __main__ as command
+from benchmarks.paper import execute, install, plan, simulations
+from benchmarks.paper.documents import MARKED, rewrite_pages, write_report
+from benchmarks.paper.page import TABLES
+from benchmarks.paper.plan import PARTS, RESULTS, Part, Scale, Setup, Step, plan_batches
+from benchmarks.paper.results import Results, is_done, read_runs
+from benchmarks.paper.tables import MixedOrigins
+from rapid._tools.bench.store import FAILED, MISSING, OK, SPOILED, Plan, Store
+from rapid._tools.bench.tables import format_number
+from rapid.cli import bench
+from tests.tools.bench.fakes import ORIGIN, bootstrap_of_three, missing
+
+
+def open_store(out, part):
+    (out / part).mkdir(exist_ok=True)
+    return Store(out / part / RESULTS)
+
+
+def add_bootstrap(out, part, system, origin=ORIGIN):
+    with open_store(out, part) as store:
+        bootstrap_of_three(store, store.session(origin), system)
+
+
+def add_simulation(out, origin=ORIGIN):
+    with open_store(out, "simulated") as store:
+        run = store.begin(store.session(origin), Plan("bootstrap", "rapid-voters", "", 1000, 1))
+        store.end(run, OK, measurements={"bootstrap_seconds": 3.25, "bootstrap_sizes": 2})
+
+
+def report(out):
+    file, refused = write_report(out)
+    return file.read_text().replace("\N{EN DASH}", "-"), refused
+
+
+class TestReport:
+    def test_published_measured_and_simulated_values_stand_side_by_side(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        add_bootstrap(tmp_path, "peers", "memberlist")
+        add_simulation(tmp_path, replace(ORIGIN, cpu="another"))
+        with open_store(tmp_path, "peers") as store:
+            missing(store, store.session(ORIGIN), "casty")
+        text, refused = report(tmp_path)
+        assert refused == []
+        assert (
+            "| members | source | rapid | rapid, five voters | memberlist | ZooKeeper | casty |\n"
+            "|---|---|---|---|---|---|---|\n"
+            "| 3 | measured | 2.5 | - | 2.5 | - | missing |\n"
+            "| 1,000 | paper | ~30 | ~38 | ~43 | ~33 | - |\n"
+            "| 1,000 | simulated | - | 3.2 | - | - | - |\n"
+        ) in text
+        assert "one run; commit aaaa; Abacus, 2 cores" in text
+        assert "others' CPU 33 % (at most 33 %)" in text
+        assert "- peers, casty: missing: install Go" in text
+
+    @pytest.mark.parametrize(
+        ("change", "problem"),
+        [({"code": "bbbb"}, "commits: aaaa (plain), bbbb (peers)"), ({"cores": 4}, "machines: Abacus, 2")],
+    )
+    def test_a_table_with_two_origins_is_refused(self, tmp_path, change, problem):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        add_bootstrap(tmp_path, "peers", "memberlist", replace(ORIGIN, **change))
+        text, refused = report(tmp_path)
+        assert f"'Bootstrap, s (figure 5)' would mix {problem}" in refused[0]
+        assert "| measured | 2.5" not in text
+        page = tmp_path / "page.md"
+        page.write_text(before := "<!-- figures: headline -->\nold\n<!-- end -->\n")
+        with pytest.raises(MixedOrigins):
+            rewrite_pages(Results.read(tmp_path), [page])
+        assert page.read_text() == before
+
+    def test_the_headline_counts_a_run_once_for_all_its_figures(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        with open_store(tmp_path, "plain") as store:
+            run = store.begin(store.session(ORIGIN), Plan("crash", "rapid-embedded", "1", 3, 1))
+            store.end(run, OK, measurements={"crash_seconds": 1.5, "crash_views": 1})
+        assert "; one run;" in TABLES["headline"](Results.read(tmp_path)).caption()
+
+    def test_a_simulation_of_another_commit_is_refused_too(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        add_simulation(tmp_path, replace(ORIGIN, code="bbbb"))
+        assert "aaaa (plain), bbbb (simulated)" in report(tmp_path)[1][0]
+
+    def test_failed_runs_are_counted_and_spoiled_ones_only_named(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        with open_store(tmp_path, "plain") as store:
+            for system, outcome, problem in (
+                ("rapid-embedded", FAILED, "timed out after 45 s: no view"),
+                ("rapid-embedded", SPOILED, "host b was lost"),
+                ("rapid-voters", FAILED, "timed out after 45 s: no view"),
+            ):
+                run = store.begin(store.session(ORIGIN), Plan("bootstrap", system, "1", 3, 2))
+                store.end(run, outcome, problem)
+        text, _ = report(tmp_path)
+        assert "| 3 | measured | 2.5; 1 of 2 failed | not within 45 s |" in text
+        assert "spoiled: host b was lost" in text
+
+    @pytest.mark.parametrize(
+        ("value", "text"), [(0.0132, "0.013"), (0.996, "1.0"), (9.97, "10"), (1, "1"), (24712.5, "24,712")]
+    )
+    def test_numbers_have_two_digits_and_no_exponent(self, value, text):
+        assert format_number(value, 2) == text
+
+
+def test_the_results_of_a_script_are_printed_stored_and_tabulated(tmp_path, monkeypatch, capsys):
+    (tmp_path / "torchrun").mkdir()
+    monkeypatch.setenv(output.DB, str(tmp_path / "torchrun" / RESULTS))
+    for seconds in (5, 7):
+        output.record([Result("torchrun", "rapid", 3, {"seconds": seconds}, "kill")])
+    output.record([Result("torchrun", "c10d", 3, {}, "kill", "the job fails")])
+    printed = capsys.readouterr().out
+    assert "| rapid kill | 3 | 1 | 7 |" in printed
+    assert "c10d kill, N = 3, 1 failed: the job fails" in printed
+    assert "| the first of three nodes is killed | 6 (5 to 7) s | the job fails |" in report(tmp_path)[0]
+
+
+def test_the_tables_of_a_busy_application_keep_their_runs_apart(tmp_path, monkeypatch):
+    for part, system, variant, values in (
+        ("busy", "rapid", "json", {"removals": 0, "interruptions": 1, "work_per_second": 9}),
+        ("busy", "rapid", "json, 3 busy", {"removals": 2, "interruptions": 8}),
+        ("throughput", "rapid", "json", {"removals": 5, "work_per_second": 3}),
+        ("throughput", "none", "json", {"work_per_second": 4}),
+    ):
+        (tmp_path / part).mkdir(exist_ok=True)
+        monkeypatch.setenv(output.DB, str(tmp_path / part / RESULTS))
+        output.record([Result("busy", system, 3, values, variant)])
+    text, _ = report(tmp_path)
+    for row in "again | 0 | 1 |", "again, in all three processes | 2 | 8 |", "again | 3 | 4 | 0.75 |":
+        assert row in text
+
+
+def test_a_ratio_divides_this_version_by_the_last_release(tmp_path):
+    with open_store(tmp_path, "releases") as store:
+        for system, seconds in (("rapid-0.5.0", 8), ("rapid-0.6.0", 4), ("rapid-embedded", 1)):
+            run = store.begin(store.session(ORIGIN), Plan("crash", system, "", 100, 1))
+            store.end(run, OK, measurements={"crash_seconds": seconds})
+    assert "| a tenth of 100 killed, s | 1 | 4 | 8 | 0.25 |" in report(tmp_path)[0]
+
+
+class TestPages:
+    def test_only_marked_tables_with_results_are_replaced(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        page = tmp_path / "page.md"
+        marked = (
+            f"<!-- figures: {name} -->\nold {name}\n<!-- end -->" for name in ("machine", "peers", "calls")
+        )
+        page.write_text("\n\nProse.\n\n".join(marked))
+        assert rewrite_pages(Results.read(tmp_path), [page]) == ["machine", "calls"]
+        text = page.read_text()
+        assert "| warm bootstrap of 3, s | 2.5 |" in text
+        assert "`make paper PARTS=plain`" in text
+        assert [text.count(each) for each in ("Prose.", "Abacus", "aaaa", "old ")] == [2, 1, 1, 2]
+        assert "old machine" in text, "the table that stays was not measured on the new commit"
+        rewrite_pages(Results.read(tmp_path), [page])
+        assert page.read_text() == text
+
+    def test_the_machine_is_stated_once_when_all_tables_are_replaced(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        page = tmp_path / "page.md"
+        page.write_text(
+            "".join(f"<!-- figures: {name} -->\nold\n<!-- end -->\n" for name in ("machine", "peers"))
+        )
+        assert rewrite_pages(Results.read(tmp_path), [page]) == []
+        assert [page.read_text().count(each) for each in ("Commit aaaa", "aaaa", "old\n")] == [1, 1, 0]
+
+    def test_each_marker_in_the_docs_has_a_table_of_its_own(self):
+        names = [match["name"] for page in command.PAGES for match in MARKED.finditer(page.read_text())]
+        assert len(names) == len(set(names) & {*TABLES, "machine"})
+
+
+class TestPlan:
+    @pytest.mark.parametrize(
+        ("cores", "gigabytes", "nodes", "larger"),
+        [(2, 24, 100, (200,)), (1, 2, 20, ()), (6, 48, 100, (500,)), (200, 400, 100, (1000, 1500, 2000))],
+    )
+    def test_sizes_follow_from_the_machines(self, cores, gigabytes, nodes, larger):
+        scale = Scale.fit(cores, gigabytes * 10**9)
+        assert (scale.nodes, scale.larger) == (nodes, larger)
+
+    @pytest.mark.parametrize("inventory", [None, "hosts.yml"])
+    def test_rapid_bench_accepts_each_command_and_each_run_is_planned_once(self, tmp_path, inventory):
+        parser = argparse.ArgumentParser()
+        bench.configure(parser)
+        setup = Setup(tmp_path, Scale.fit(200, 10**12), inventory=inventory)
+        batches = plan_batches(setup, list(PARTS), 2)
+        steps = [(batch.part, step) for batch in batches for step in batch.steps if step.runs]
+        for _, step in steps:
+            expected = None if step.name.startswith("noise") else inventory
+            assert str(parser.parse_args(step.command[4:]).inventory) == str(expected)
+        runs = [(part, run) for part, step in steps for run in step.runs]
+        # six systems twice: four sizes of the lifecycle, four faults and the cold bootstrap;
+        # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three;
+        # then the spread bootstrap of two
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3 + 2)
+
+    def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
+        batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
+        assert [batch.part for batch in batches] == ["plain", "calls", "growth", "plain", "calls"]
+
+    def test_a_failed_run_is_not_repeated_but_a_missing_peer_is(self, tmp_path):
+        with open_store(tmp_path, "peers") as store:
+            for system, outcome in (("casty", FAILED), ("kinship", MISSING)):
+                store.end(store.begin(store.session(ORIGIN), Plan("idle", system, "1", 3, 1)), outcome)
+        steps = [Step("", (), 1, (("idle", system, 3, 1),)) for system in ("casty", "kinship")]
+        assert [is_done(read_runs(tmp_path / "peers"), step) for step in steps] == [True, False]
+
+
+class TestCommand:
+    @pytest.fixture
+    def run(self, tmp_path, monkeypatch):
+        """Run the command with one part, whose steps are shell scripts. Return the exit status."""
+        monkeypatch.setattr(command, "install", lambda *_: ["casty: no Python 3.12"])
+        monkeypatch.setattr(command.signal, "signal", lambda *_: None)
+
+        def run(*scripts, options="", code="aaaa", seconds=1):
+            steps = [
+                Step(f"step-{number}", ("sh", "-c", f"cd '{tmp_path}'; {script}"), seconds)
+                for number, script in enumerate(scripts)
+            ]
+            part = Part("", lambda *_: (([step], 1) for step in steps), repeats=False)
+            monkeypatch.setitem(plan.PARTS, "cold", part)
+            monkeypatch.setattr(command, "origin", lambda _: replace(ORIGIN, code=code))
+            return command.main(["--parts=cold", f"--out={tmp_path}", *options.split()])
+
+        return run
+
+    def test_a_failed_step_is_named_and_only_it_runs_again(self, run, tmp_path):
+        scripts = ("test -e mended || { echo no nginx >&2; exit 3; }", "echo ran >>count")
+        assert run(*scripts) == 1
+        text = (tmp_path / "report.md").read_text()
+        assert "cold, step-0: failed: exit status 3: no nginx" in text
+        assert "missing: casty: no Python 3.12" in text
+        (tmp_path / "mended").touch()
+        assert run(*scripts) == 0
+        assert (tmp_path / "count").read_text() == "ran\n"
+
+    def test_results_of_another_commit_stay_until_they_are_discarded(self, run, tmp_path, capsys):
+        assert run("true") == 0
+        assert run("true", code="bbbb") == 2
+        assert "the code aaaa, but now it is bbbb" in capsys.readouterr().err
+        assert run("true", code="bbbb", options="--again") == 0
+        assert [run.origin.code for run in read_runs(tmp_path / "cold")] == ["bbbb"]
+
+    def test_a_step_beyond_the_time_budget_is_skipped(self, run, tmp_path, capsys):
+        run("touch ran", options="--minutes=1", seconds=61)
+        assert not (tmp_path / "ran").exists()
+        assert "skipped" in capsys.readouterr().out
+
+    def test_a_step_that_hangs_is_ended(self, run, monkeypatch, capsys):
+        monkeypatch.setattr(execute, "_SETUP", 0.05)
+        assert run("exec sleep 3600", seconds=0) == 1
+        assert "timed out" in capsys.readouterr().err
+
+    def test_a_report_without_results_is_an_error(self, run, capsys):
+        assert run(options="--report") == 2
+        assert "has no results" in capsys.readouterr().err
+
+
+def test_a_program_that_cannot_be_installed_is_named(monkeypatch):
+    monkeypatch.setattr(install.shutil, "which", lambda *_, **__: None)
+    monkeypatch.setattr(install, "build", lambda *_: {"casty": "no Python 3.12"})
+    assert install.install(["discovery"], ["casty"]) == [
+        "nginx: not installed; on Debian, as root: apt-get install nginx-light",
+        "casty: no Python 3.12",
+    ]
+
+
+def test_a_simulated_fault_is_exact_only_if_the_faulty_member_was_removed(monkeypatch):
+    monkeypatch.setattr(simulations, "STABLE_SECONDS", 1.0)
+    monkeypatch.setattr(simulations, "FAULT_SECONDS", 0.5)
+    assert simulations.fault("flipflop-in", 12, 5, 1) == {"is_exact": 0}
+    monkeypatch.setattr(simulations, "FAULT_SECONDS", 15.0)
+    assert simulations.fault("flipflop-in", 12, 5, 1)["is_exact"] == 1

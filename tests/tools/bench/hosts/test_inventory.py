@@ -1,0 +1,66 @@
+"""Ansible reads the inventory. An invalid one is refused with the cause, before anything connects."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from rapid._tools.bench.hosts.inventory import read_inventory
+from rapid.errors import RapidError
+
+pytest.importorskip("ansible_runner")
+SLOW = pytest.mark.verify  # each case starts Ansible
+HOSTS = {"all": {"hosts": {"n1": None, "n2": None}}}
+
+
+def read(folder, name, content):
+    (folder / name).parent.mkdir(exist_ok=True)
+    (folder / name).write_bytes(content if isinstance(content, bytes) else content.encode())
+    if content[:2] == "#!":
+        (folder / name).chmod(0o755)
+    return [login.name for login in read_inventory(folder / name.partition("/")[0])]
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("hosts", "[web]\nn1\nn2\n"),
+        ("folder/hosts.json", json.dumps(HOSTS, indent="\t")),
+        pytest.param("hosts.yml", "all:\n  hosts: n[1:2]\n", marks=SLOW),
+        pytest.param("hosts.txt", "\ufeffall:\r\n  hosts:\r\n    n1:\r\n    n2:\r\n", marks=SLOW),
+        pytest.param("hosts.yml", "all:\n hosts:\n  n1: &a {x: 1}\n  n2: {<<: *a, x: 2}\n", marks=SLOW),
+        pytest.param("hosts.toml", "[web.hosts.n1]\n[web.hosts.n2]\n", marks=SLOW),
+        pytest.param(
+            "hosts.sh", """#!/bin/sh\necho '{"web": ["n1", "n2"], "_meta": {"hostvars": {}}}'""", marks=SLOW
+        ),
+    ],
+    ids=lambda value: value[:12],
+)
+def test_forms_that_ansible_reads(name, content, tmp_path):
+    assert read(tmp_path, name, content) == ["n1", "n2"]
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "cause"),
+    [
+        ("hosts.yml", "all:\n  hosts:\n    one:\n    one:\n", "duplicate mapping key 'one'"),
+        ("hosts.yml", "all:\n  hosts:\n    one:\n  host:\n    two:\n", r"unexpected key \(host\)"),
+        pytest.param("hosts.yml", "", "empty", marks=SLOW),
+        pytest.param("hosts.yml", "all:\n  hosts:\n\tone:\n", "(?s)Tabs.*hosts.yml:3", marks=SLOW),
+        pytest.param("hosts.yml", "all:\n  hosts:\n    one\n    two\n", "reads this as one name", marks=SLOW),
+        pytest.param("hosts.yml", "one ansible_host=192.0.2.1\n", "an INI file ends in .ini", marks=SLOW),
+        pytest.param("hosts.yml", "all:\n".encode("utf-16"), "not in UTF-8", marks=SLOW),
+        pytest.param("hosts", "\ufeffone\n", "byte order mark", marks=SLOW),
+        pytest.param("hosts", "\ufeff[web]\none\n", "byte order mark", marks=SLOW),
+    ],
+    ids=lambda value: repr(value)[:24],
+)
+def test_an_invalid_inventory_is_refused(name, content, cause, tmp_path):
+    with pytest.raises(RapidError, match=cause):
+        read(tmp_path, name, content)
+
+
+def test_a_missing_file_is_named(tmp_path):
+    with pytest.raises(RapidError, match="cannot read the inventory .*: No such file"):
+        read_inventory(tmp_path / "hosts.yml")

@@ -1,0 +1,47 @@
+"""Each case ends in one cluster, or in a message whose remedy leads to one."""
+
+import pytest
+
+from tests.virtual.fixed_hosts import cases
+from tests.virtual.fixed_hosts.cases import Case, Style
+from tests.virtual.fixed_hosts.run import judge
+
+THREE, FOUR = (0, 1, 2), (0, 1, 2, 3)
+HEALS, REMEDY = "one cluster", "a remedy that works"
+SAMPLE = {
+    "hosts that omit themselves elect": (Case(3, Style("others", 2), (2, 1), 0, "refusing"), HEALS),
+    "but not beside a silent seed": (Case(3, Style("others", 2), (2, 1), 0, "silent"), REMEDY),
+    "without an election they cannot": (Case(3, Style("others", 1), (2, 0, 1)), REMEDY),
+    "a first start needs the first seed": (Case(3, Style("all", 1), (1, 2), 0, "refusing"), REMEDY),
+    "too few for the election": (Case(3, Style("all", 3), (0, 1), 2, "refusing"), REMEDY),
+    "a survivor is elected": (Case(4, Style("all", 3), FOUR, 0, "silent", (2, 3)), HEALS),
+    "one that omits itself too": (Case(3, Style("others", 2), THREE, 0, "cut off", (2,), True), HEALS),
+    "a survivor stands in": (Case(3, Style("all", 1), THREE, 0, "refusing", (2,), True), HEALS),
+    "a new process stands in": (Case(3, Style("all", 1), THREE, 0, "refusing", (1,), True), HEALS),
+    "not for a silent seed": (Case(3, Style("all", 1), THREE, 0, "silent", (2,), True), REMEDY),
+    "an evicted seed is elected": (Case(3, Style("all", 3), THREE, 0, "cut off", (2,), True), REMEDY),
+    "one seed and its clients": (Case(4, Style("first", 3), FOUR, restarted=(0, 1, 2)), HEALS),
+    "the missing voter may live": (Case(3, Style("all", 2), THREE, 2, "cut off", (1,)), REMEDY),
+}
+
+
+@pytest.mark.parametrize("name", SAMPLE)
+def test_a_sample(name):
+    case, outcome = SAMPLE[name]
+    assert judge(case) == outcome
+
+
+@pytest.mark.verify
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("kind", cases.KINDS)
+@pytest.mark.parametrize(
+    ("size", "style"), [(size, style) for size in cases.SIZES for style in cases.styles(size)], ids=str
+)
+@pytest.mark.bulk
+def test_all_cases(size, style, kind):
+    for case in kind(size, style):
+        try:
+            judge(case)
+        except AssertionError as error:
+            error.add_note(repr(case))
+            raise

@@ -1,0 +1,3 @@
+"""Random worlds of real members in virtual time, checked as a user sees them: python -m
+tests.virtual.worlds.
+"""

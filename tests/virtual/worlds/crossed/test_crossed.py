@@ -1,0 +1,98 @@
+"""All blocks together keep their promises under the test kit's random faults, which find planted bugs."""
+
+from __future__ import annotations
+
+import re
+import sys
+
+import pytest
+
+from rapid._features.messaging.inbox import Inbox
+from rapid._features.work.guard import Guard
+from rapid._features.work.leftovers import Leftovers
+from rapid._features.work.task_reporter import TaskReporter
+from rapid.protocol.lease import ownership
+from tests.support.processes import run_command
+from tests.virtual.worlds import planted
+from tests.virtual.worlds.__main__ import ROOT
+from tests.virtual.worlds.crossed.run import run_seed
+
+
+@pytest.mark.parametrize("seed", [*range(4), 305])  # in 305, a member can open no connections
+def test_a_crossed_world_keeps_all_promises(seed) -> None:
+    outcome = run_seed(seed)
+    hint = f"python -m tests.virtual.worlds --crossed --timeline --seeds {seed}"
+    assert not outcome.violations, f"{outcome}\nto shrink it: {hint}"
+
+
+@pytest.mark.verify
+@pytest.mark.bulk
+def test_many_crossed_worlds_keep_all_promises() -> None:
+    options = ["--crossed", "--seeds", "100-599", "--jobs", "2", "--replay", "20"]
+    ran = run_command(sys.executable, "-m", "tests.virtual.worlds", *options, cwd=ROOT, check=False)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    for occurrence in ("states moved", "turns: lock", "calls: NotExecuted", "calls: OutcomeUnknown"):
+        assert re.search(f"{occurrence} [1-9]", ran.stdout), f"no world had {occurrence}"
+
+
+def old_leases_are_not_waited_for(plant):
+    plant.setattr(ownership, "at_least", lambda seconds: 0.0)
+    plant.setattr(ownership, "at_least_there", lambda seconds: 0.0)
+
+
+def any_cancellation_is_the_works(plant):
+    plant.setattr(Guard, "_is_in_cancelled_group", lambda _, watch: watch.task.cancelling())
+
+
+def only_functions_are_waited_for(plant):
+    plant.setattr(Guard, "list_work", lambda _: [])
+
+
+def late_tasks_are_let_go(plant):
+    plant.setattr(Leftovers, "keep_cancelling", lambda leftovers, watch: leftovers.let_go(watch.task))
+
+
+def strays_are_not_counted(plant):
+    plant.setattr(TaskReporter, "strayed", lambda *_: None)
+
+
+def survivors_are_waited_for(plant):
+    plant.setattr(Guard, "_spare", lambda *_: None)
+
+
+def clean_ups_are_waited_for_without_end(plant):
+    plant.setattr(Guard, "give_up", lambda *_: None)
+
+
+def a_lost_lock_has_the_next_request(plant):
+    plant.setattr(Guard, "_is_late", lambda guard, _: guard._has_late_tasks)
+
+
+def gaps_are_not_told(plant):
+    plant.setattr(Inbox, "_add_gap", lambda *_: None)
+
+
+@pytest.mark.verify
+@pytest.mark.parametrize(
+    ("bug", "promise"),
+    [
+        (old_leases_are_not_waited_for, "one owner"),
+        (gaps_are_not_told, "messages"),
+        (any_cancellation_is_the_works, "bystanders"),
+        (only_functions_are_waited_for, "one owner"),
+        (late_tasks_are_let_go, "one owner"),
+        (strays_are_not_counted, "strays are counted"),
+        (survivors_are_waited_for, "locks are released"),
+        (clean_ups_are_waited_for_without_end, "locks are released"),
+        (a_lost_lock_has_the_next_request, "bystanders"),
+        (planted.an_earlier_state_is_sent, "stale state"),
+        (planted.an_unknown_outcome_counts_as_a_refusal, "not executed"),
+    ],
+)
+def test_a_planted_bug_breaks_its_promise(bug, promise) -> None:
+    for seed in range(60):
+        with pytest.MonkeyPatch.context() as plant:
+            bug(plant)
+            if promise in run_seed(seed).promises:
+                return
+    raise AssertionError(f"{bug.__name__} survived 60 worlds")

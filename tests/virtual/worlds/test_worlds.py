@@ -1,0 +1,78 @@
+"""The work layer keeps its promises in random worlds, which repeat exactly and find planted bugs."""
+
+from __future__ import annotations
+
+import re
+import sys
+from itertools import count, islice
+from random import Random
+
+import pytest
+
+from tests.support.processes import run_command
+from tests.virtual.worlds.__main__ import ROOT, replay
+from tests.virtual.worlds.plan import draw_plan
+from tests.virtual.worlds.planted import PLANTED
+from tests.virtual.worlds.run import run_seed
+
+BUDGET = 40
+"""Worlds in which a planted bug must show."""
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_world_keeps_all_promises(seed) -> None:
+    outcome = run_seed(seed)
+    assert not outcome.violations, (
+        f"{outcome}\nto see it: python -m tests.virtual.worlds --timeline --seeds {seed}"
+    )
+
+
+def test_worlds_repeat_in_another_process() -> None:
+    digests = {seed: run_seed(seed).digest for seed in range(30, 34)}
+    assert replay(digests | {34: digests[30]}) == [34]
+
+
+@pytest.mark.verify
+@pytest.mark.bulk
+def test_many_worlds_keep_all_promises() -> None:
+    command = [
+        sys.executable,
+        "-m",
+        "tests.virtual.worlds",
+        "--seeds",
+        "100-1099",
+        "--jobs",
+        "2",
+        "--replay",
+        "40",
+    ]
+    ran = run_command(*command, cwd=ROOT, check=False)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    for occurrence in (
+        "states moved",
+        "calls that met a move",
+        "nested calls",
+        "failovers",
+        "ticks were missed",
+    ):
+        assert re.search(f"{occurrence} [1-9]", ran.stdout), f"no world had {occurrence}"
+
+
+@pytest.mark.parametrize(
+    "planted",
+    [pytest.param(one, marks=[pytest.mark.verify] * one.is_rare) for one in PLANTED],
+    ids=lambda one: f"{one.bug.__name__}-{one.promise}",
+)
+def test_a_planted_bug_breaks_its_promise(planted) -> None:
+    suitable = (seed for seed in count() if planted.suits(draw_plan(Random(f"plan {seed}"))))
+    for seed in islice(suitable, BUDGET):
+        with pytest.MonkeyPatch.context() as plant:
+            planted.bug(plant)
+            broken = run_seed(seed, only=planted.episodes).promises
+        if planted.promise in broken and not run_seed(seed, only=planted.episodes).violations:
+            return
+    raise AssertionError(f"{planted.bug.__name__} survived {BUDGET} worlds")
+
+
+def test_voters_that_resume_beside_a_cluster_of_their_own_size_join_it():
+    assert not run_seed(301802).violations

@@ -1,1 +1,0 @@
-"""Random worlds of real members in virtual time, checked as a user sees them: python -m tests.worlds."""
