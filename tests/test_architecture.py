@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
+from pkgutil import iter_modules
 
 import pytest
 
@@ -398,6 +399,10 @@ def loaded_by(modules: list[str], path: Path) -> list[str]:
 @pytest.fixture(scope="module")
 def sources() -> Sources:
     return Sources(PACKAGE)
+
+
+def test_the_top_of_the_package_stays_small() -> None:
+    assert len(["__init__", *iter_modules([PACKAGE])]) <= 25, "put a new module into a group"
 
 
 def test_the_checks_cover_every_package_of_the_core(sources: Sources) -> None:
