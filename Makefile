@@ -76,6 +76,7 @@ test-rest: $(VENV)/.installed-dev
 lint: $(VENV)/.installed-lint
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
+	$(BIN)/lint-imports --no-cache
 
 ## format all files, and mend what the linter can mend itself
 format: $(VENV)/.installed-lint

@@ -1,9 +1,10 @@
-"""What may import what. The core does no I/O, features stand on one interface, and there is no circle."""
+"""What import-linter cannot check: the core does no I/O, and features stand on one interface."""
 
 from __future__ import annotations
 
 import ast
 import re
+import tomllib
 from collections.abc import Iterator
 from functools import cached_property
 from graphlib import CycleError, TopologicalSorter
@@ -25,36 +26,6 @@ PLAIN = {"errors", "settings", "arguments", "callables", "durations", "values"}
 """Values that every layer may use."""
 TOLD = {"views"}
 """The values that applications receive: as pure as the core."""
-HELPERS = {"concurrency", "grpc_import", "log", "log_thread", "parsing", "system"}
-"""What knows nothing of members."""
-ALLOWED = {
-    "errors": set[str](),
-    "counters": set[str](),
-    "durations": {"errors"},
-    "arguments": {"errors", "durations"},
-    "callables": {"errors", "arguments"},
-    "values": set[str](),
-    "system": set[str](),
-    "settings": {"errors", "arguments", "durations", "values"},
-    "overlay": PLAIN,
-    "detection": PLAIN | {"overlay"},
-    "consensus": PLAIN | {"overlay"},
-    "protocol": PLAIN | {"overlay", "detection", "consensus"},
-    "proto": PLAIN | BELOW,
-    "views": PLAIN | BELOW,
-    "simulation": PLAIN | BELOW | {"deprecated", "views"},
-    "deprecated": PLAIN | BELOW,
-    "log_thread": {"concurrency"},
-    "isolation": set[str](),
-    "log_context": {"isolation"},
-    "log": {"log_context", "log_thread"},
-    "parsing": {"errors", "durations", "overlay"},
-    "concurrency": {"errors"},
-    "grpc_import": {"concurrency", "errors", "log"},
-    "transport": PLAIN | BELOW | HELPERS | {"deprecated", "proto"},
-    "runtime": PLAIN | BELOW | HELPERS | {"views", "proto", "transport"},
-}
-"""Which layers a layer may import, besides itself. The others may import anything, but not in a circle."""
 
 FEATURES = (
     *("rapid.work", "rapid.scheduling", "rapid.locking", "rapid.messaging", "rapid.declarative"),
@@ -68,7 +39,6 @@ INTERFACE = "rapid.runtime.services"
 INTERNALS = tuple(f"rapid.{layer}" for layer in (*BELOW, "runtime", "transport", "proto"))
 VALUES = ("rapid.overlay.member", "rapid.overlay.cut", "rapid.overlay.agreed_values")
 """The modules of the core that define what a view consists of."""
-MEMBER = ("rapid.cluster", "rapid.runtime", "rapid.ticks")
 PRIVATE = (
     *("rapid.cluster", "rapid.blocking.member", "rapid.views.view"),
     *("rapid.runtime.lifetime", "rapid.runtime.member_services", f"{INTERFACE}.lease_client"),
@@ -257,32 +227,42 @@ def ambient_randomness(sources: Sources) -> list[str]:
     return sorted(found)
 
 
-def upward_imports(sources: Sources) -> list[str]:
-    """Where a layer imports one that it must not know."""
-    found = []
-    for module in sources.trees:
-        layer = sources.layer(module)
-        if layer not in ALLOWED:
-            continue
-        for name, line in sources.imports(module):
-            own = sources.ours(name)
-            if own is not None and sources.layer(own) not in ALLOWED[layer] | {layer}:
-                found.append(f"{module}:{line} imports {own}")
-    return sorted(set(found))
+def read_layers() -> dict[str, int]:
+    """The height of each layer in the contract of import-linter, by its path below ``rapid``."""
+    project = tomllib.loads((PACKAGE.parent / "pyproject.toml").read_text(encoding="utf-8"))
+    lines = reversed(project["tool"]["importlinter"]["contracts"][0]["layers"])
+    return {name: height for height, line in enumerate(lines) for name in line.split(" | ")}
 
 
-def find_circle(sources: Sources, *, of_layers: bool = False) -> list[str]:
-    """Return modules or layers that import each other, also in functions and by names of the root.
+def upward_uses_of_the_root(sources: Sources) -> list[str]:
+    """Where a name of the root, such as ``rapid.Cluster``, hides an upward import from import-linter.
 
-    Imports that are only for types count too.
+    The layers below ``Cluster`` may not import the root at all.
     """
-    part_of = sources.layer if of_layers else str
-    needs: dict[str, set[str]] = {}
-    for module in sources.trees:
-        imported = {part_of(own) for own, _ in sources.needs(module)}
-        needs.setdefault(part_of(module), set()).update(imported)
+    heights = {sources.layer(GROUP.sub("rapid.", f"rapid.{name}")): at for name, at in read_layers().items()}
+    found = set()
+    for module in (module for module in sources.trees if sources.layer(module) in heights):
+        layer = sources.layer(module)
+        for own, line in sources.needs(module):
+            if sources.layer(own) != layer and heights.get(sources.layer(own), -1) >= heights[layer]:
+                found.add(f"{module}:{line}")
+        if heights[layer] < heights["cluster"]:
+            found |= {
+                f"{module}:{line}"
+                for name, line in sources.imports(module)
+                if sources.ours(name) == sources.root
+            }
+    return sorted(found)
+
+
+def find_circle(sources: Sources) -> list[str]:
+    """Return modules that import each other, also in functions, for types and by names of the root.
+
+    import-linter would take a subpackage as a whole, and does not see a circle through its ``__init__.py``.
+    """
+    needs = {module: {own for own, _ in sources.needs(module)} - {module} for module in sources.trees}
     try:
-        TopologicalSorter({part: others - {part} for part, others in needs.items()}).prepare()
+        TopologicalSorter(needs).prepare()
     except CycleError as circle:
         return circle.args[1]
     return []
@@ -342,19 +322,6 @@ def global_registries(sources: Sources) -> list[str]:
             if "WeakKeyDictionary" in text and "Loop" not in text:  # an event loop belongs to no member
                 found.append(f"{module}:{node.lineno}")
     return found
-
-
-def features_in_the_member(sources: Sources) -> list[str]:
-    """Where the member imports something that is built on it."""
-    return sorted(
-        {
-            f"{module}:{line} imports {own}"
-            for module in sources.trees
-            if is_any_of(module, MEMBER)
-            for own, line in sources.needs(module)
-            if is_any_of(own, FEATURES)
-        }
-    )
 
 
 def uses_of_the_host(sources: Sources) -> list[str]:
@@ -426,39 +393,54 @@ def test_the_core_uses_no_ambient_randomness(sources: Sources) -> None:
     assert ambient_randomness(sources) == []
 
 
-def test_dependencies_point_one_way(sources: Sources) -> None:
-    assert upward_imports(sources) == []
+def test_each_module_belongs_to_a_layer() -> None:
+    groups = ("_base", "_member", "_features", "_tools")
+    inner = {f"{group}.{one.name}" for group in groups for one in iter_modules([PACKAGE / group])}
+    assert {one.name for one in iter_modules([PACKAGE])} | inner == {*groups, *read_layers()}
 
 
-def test_no_modules_and_no_layers_import_each_other(sources: Sources) -> None:
+def test_the_map_of_the_code_lists_the_layers_from_the_bottom_up() -> None:
+    cells = re.findall(r"(?m)^\| (`.*?) \|", (PACKAGE / "README.md").read_text(encoding="utf-8"))
+    paths = re.findall(r"`(.*?)(?:/|\.py)`", " ".join(cells))
+    heights = read_layers()
+    listed = [name for path in paths if (name := path.replace("/", ".")) in heights]
+    assert set(listed) == set(heights)
+    assert listed == sorted(listed, key=heights.get)
+
+
+def test_no_name_of_the_root_hides_an_upward_import(sources: Sources) -> None:
+    assert upward_uses_of_the_root(sources) == []
+
+
+@pytest.mark.parametrize(
+    ("module", "text", "count"),
+    [
+        ("work__new", "from rapid import Cluster", 0),
+        ("work__new", "def f():\n    from rapid import locks", 1),
+        ("messaging__new", "import rapid\ndef f(): rapid.locks()", 1),
+        ("protocol__new", "import rapid", 1),
+    ],
+)
+def test_the_check_finds_an_upward_use_of_the_root(
+    module: str, text: str, count: int, tmp_path: Path
+) -> None:
+    planted(tmp_path, cluster="", locking__block="", **{module: text})
+    root = "from rapid.cluster import Cluster\nfrom rapid.locking.block import locks"
+    (tmp_path / "rapid" / "__init__.py").write_text(root)
+    assert len(upward_uses_of_the_root(Sources(tmp_path / "rapid"))) == count
+
+
+def test_no_modules_import_each_other(sources: Sources) -> None:
     assert find_circle(sources) == []
-    assert find_circle(sources, of_layers=True) == []
 
 
 def test_the_check_finds_a_circle(tmp_path: Path) -> None:
     late = "def f():\n    import rapid.work.b"
     sources = planted(tmp_path, work__a="import rapid.agent.a", agent__a=late, work__b="")
     assert find_circle(sources) == []
-    assert set(find_circle(sources, of_layers=True)) == {"work", "agent"}
     sources = planted(tmp_path, work__b="from rapid.work import a")
     assert set(find_circle(sources)) == {"rapid.work.a", "rapid.work.b", "rapid.agent.a"}
     assert find_circle(planted(tmp_path, work__b="if TYPE_CHECKING:\n    from rapid.work import a")) != []
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        "if TYPE_CHECKING:\n    from rapid.cluster import Cluster",
-        "def f():\n    from rapid import Cluster",
-        "import rapid\ndef f(cluster: rapid.Cluster): ...",
-    ],
-)
-def test_the_check_finds_a_circle_of_layers_through_types_and_the_root(text: str, tmp_path: Path) -> None:
-    planted(tmp_path, cluster="def f():\n    import rapid.ticks.admin", ticks__admin="", ticks__bad=text)
-    (tmp_path / "rapid" / "__init__.py").write_text(
-        "if TYPE_CHECKING:\n    from rapid.cluster import Cluster"
-    )
-    assert set(find_circle(Sources(tmp_path / "rapid"), of_layers=True)) == {"cluster", "ticks"}
 
 
 @pytest.fixture(scope="module")
@@ -467,7 +449,7 @@ def examples() -> Sources:
 
 
 def test_the_checks_of_the_interface_name_what_exists(sources: Sources, examples: Sources) -> None:
-    assert {*ON_THE_INTERFACE, *INTERNALS, *VALUES, *MEMBER, *PRIVATE} <= {*sources.trees, *examples.trees}
+    assert {*ON_THE_INTERFACE, *INTERNALS, *VALUES, *PRIVATE} <= {*sources.trees, *examples.trees}
 
 
 def test_features_import_only_the_interface(sources: Sources, examples: Sources) -> None:
@@ -499,10 +481,6 @@ def test_one_module_creates_all_threads_and_loops(sources: Sources) -> None:
 )
 def test_the_check_finds_another_way_to_a_thread_or_loop(text: str, tmp_path: Path) -> None:
     assert len(uses_of_the_host(planted(tmp_path, work__new=text))) == 1
-
-
-def test_the_member_imports_no_feature(sources: Sources) -> None:
-    assert features_in_the_member(sources) == []
 
 
 @pytest.mark.parametrize(
@@ -561,20 +539,12 @@ def test_the_check_finds_a_global_registry(text: str, tmp_path: Path) -> None:
     assert len(global_registries(planted(tmp_path, scheduling__new=text))) == 1
 
 
-@pytest.mark.parametrize("module", ["cluster", "ticks__admin", "runtime__feed"])
-def test_the_check_finds_a_feature_in_the_member(module: str, tmp_path: Path) -> None:
-    late = "def f():\n    from rapid.scheduling.block import schedule"
-    assert len(features_in_the_member(planted(tmp_path, scheduling__block="", **{module: late}))) == 1
-
-
-def test_benchmarks_and_agents_import_nothing_of_the_command_line(sources: Sources) -> None:
-    agents = [module for module in sources.trees if sources.layer(module) in ("agent", "bench")]
+def test_benchmarks_import_nothing_of_the_command_line() -> None:
     benchmarks = Sources(PACKAGE.parent / "benchmarks")
     found = [
         f"{module}:{line} imports {name}"
-        for package, modules in ((sources, agents), (benchmarks, benchmarks.trees))
-        for module in modules
-        for name, line in package.imports(module)
+        for module in benchmarks.trees
+        for name, line in benchmarks.imports(module)
         if is_any_of(name, ("rapid.cli",))
     ]
     assert found == []
@@ -655,57 +625,6 @@ def test_the_check_finds_a_forbidden_import_through_another_module(text: str, tm
 )
 def test_the_check_finds_ambient_randomness(text: str, count: int, tmp_path: Path) -> None:
     assert len(ambient_randomness(planted(tmp_path, consensus__bad=text))) == count
-
-
-@pytest.mark.parametrize(
-    ("module", "imported"),
-    [
-        ("errors", "settings"),
-        ("overlay", "detection"),
-        ("detection", "consensus"),
-        ("consensus", "detection"),
-        ("detection", "protocol"),
-        ("consensus", "protocol"),
-        ("protocol", "runtime"),
-        ("protocol", "simulation"),
-        ("protocol", "proto"),
-        ("protocol", "views"),
-        ("transport", "runtime"),
-        ("runtime", "work"),
-        ("simulation", "runtime"),
-        ("simulation", "cli"),
-        ("concurrency", "runtime"),
-        ("proto", "runtime"),
-        ("runtime", "simulation"),
-        ("runtime", "cli"),
-        ("protocol", "cluster"),
-    ],
-)
-def test_the_check_finds_an_upward_import(module: str, imported: str, tmp_path: Path) -> None:
-    is_a_file = imported in {"settings", "cluster"}
-    texts = {imported if is_a_file else f"{imported}__thing": "x = 1"}
-    where = module if module == "errors" else f"{module}__bad"
-    target = next(iter(texts)).replace("__", ".")
-    sources = planted(tmp_path, **{where: f"from rapid.{target} import x"}, **texts)
-    assert upward_imports(sources) == [f"rapid.{where.replace('__', '.')}:1 imports rapid.{target}"]
-
-
-def test_an_import_of_the_package_itself_counts_as_upward(tmp_path: Path) -> None:
-    sources = planted(tmp_path, protocol__bad="from rapid import Cluster")
-    assert upward_imports(sources) == ["rapid.protocol.bad:1 imports rapid"]
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        "from rapid import overlay",
-        "from rapid.overlay import thing",
-        "from ..overlay.thing import x",
-        "import rapid.overlay.thing",
-    ],
-)
-def test_a_downward_import_is_allowed(text: str, tmp_path: Path) -> None:
-    assert upward_imports(planted(tmp_path, protocol__good=text, overlay__thing="x = 1")) == []
 
 
 def test_the_check_finds_a_forbidden_module_that_is_loaded(tmp_path: Path) -> None:
