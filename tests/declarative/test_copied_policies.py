@@ -13,7 +13,8 @@ from tests.repo.docs.blocks import ROOT, blocks
 
 from .test_oracle import agrees
 
-SCHEMA, *POLICIES = [b.code for b in blocks(ROOT / "docs/guides/placement.md") if b.language == "sql"]
+GUIDE = ROOT / "docs/guides/placement-policies.md"
+SCHEMA, *POLICIES = [b.code for b in blocks(GUIDE) if b.language == "sql"]
 MEMBER, TENANT = st.sampled_from(["m0", "m1", "m2"]), st.sampled_from("tu")
 Rows = list[tuple[object, ...]]
 MEMBERS: st.SearchStrategy[Rows] = st.lists(

@@ -173,9 +173,7 @@ PLANTED = {
 
 
 def read_manual(old="", new=""):
-    section = (
-        (Path(__file__).parents[2] / "docs/guides/testing.md").read_text().partition("### Random faults")[2]
-    )
+    section = (Path(__file__).parents[2] / "docs/guides/random-faults.md").read_text()
     service, test = re.findall(r"```python\n(.*?)```", section, re.DOTALL)[:2]
     assert old in service
     assert len(test.splitlines()) <= 25

@@ -22,14 +22,11 @@ from .programs import defined_by
 
 @pytest.fixture(scope="module")
 def guide() -> dict[str, Any]:
-    return defined_by(
-        "leaders-and-shards.md",
-        "import asyncio",
-        "async def report",
-        "class Store",
-        "async def add",
-        "async def load",
-    )
+    return {
+        **defined_by("leaders-and-shards.md", "import asyncio", "async def report"),
+        **defined_by("fencing.md", "class Store"),
+        **defined_by("shard-state.md", "async def add", "async def load"),
+    }
 
 
 @virtual

@@ -44,8 +44,8 @@ app.conf.beat_schedule = {"ping": {"task": "ping", "schedule": 0.5}}
 """
 
 
-def recipe(mark):
-    [code] = (block.code for block in blocks(ROOT / "docs/guides/run-once.md") if mark in block.code)
+def recipe(page, mark):
+    [code] = (block.code for block in blocks(ROOT / "docs/guides" / page) if mark in block.code)
     assert len(code.splitlines()) <= 20
     return code
 
@@ -64,7 +64,7 @@ async def strike(members, victim, fault, start, is_replaced):
 
 
 async def test_a_schedule_starts_no_tick_twice_and_skips_none(programs, tmp_path):
-    (tmp_path / "report.py").write_text(recipe("rapid.schedule"))
+    (tmp_path / "report.py").write_text(recipe("run-once.md", "rapid.schedule"))
     seeds = free_endpoints(3)
 
     def start(number):
@@ -144,7 +144,7 @@ async def test_celery_beat_sends_from_one_member_and_fails_over(programs, tmp_pa
 
     def start(number):
         line = (
-            recipe("celery -A")
+            recipe("run-command.md", "celery -A")
             .replace("/etc/rapid/secret", str(tmp_path / "secret"))
             .replace("\\\n", " ")
             .replace("--listen 10.0.0.5:7400", f"--listen {seeds[number]}")
