@@ -191,7 +191,7 @@ async def test_before_the_start(sdk: Sdk) -> None:
 
 
 async def test_the_guide(capsys: pytest.CaptureFixture[str]) -> None:
-    guide = defined_by("operating.md", "ClusterCollector")
+    guide = defined_by("monitoring.md", "ClusterCollector")
     async with guide["cluster"]:
         assert guide["instrumentation"] is not None
     guide["instrumentation"].close()

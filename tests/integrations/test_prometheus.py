@@ -181,7 +181,7 @@ async def test_a_member_for_threads() -> None:
 
 
 async def test_the_guide() -> None:
-    guide = defined_by("operating.md", "ClusterCollector")
+    guide = defined_by("monitoring.md", "ClusterCollector")
     async with guide["cluster"]:
         assert scraped(guide["registry"])["rapid_cluster_size"] == 1
 

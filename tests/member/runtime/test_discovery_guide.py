@@ -14,6 +14,7 @@ import pytest
 import rapid
 from rapid import Settings
 from tests.member.transport.names import Names, loopbacks
+from tests.repo.docs.programs import defined_by
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -49,9 +50,7 @@ async def test_pods_start_together(
         await pod.leave()
 
 
-async def test_what_is_told_of_another_cluster(
-    guide: dict[str, Any], capsys: pytest.CaptureFixture[str]
-) -> None:
+async def test_what_is_told_of_another_cluster(capsys: pytest.CaptureFixture[str]) -> None:
     curious = Settings.local(seed_probe_interval=0.05)
     seeds: list[str] = []
 
@@ -69,7 +68,7 @@ async def test_what_is_told_of_another_cluster(
         seeds.append(str(one.endpoint))
         await one.start()
         alone = one.view.cluster_id
-        watching = asyncio.create_task(guide["watch"](one))
+        watching = asyncio.create_task(defined_by("recovery.md", "def watch")["watch"](one))
         seeds.append(str(other.endpoint))
         said = ""
 

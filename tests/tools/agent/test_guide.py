@@ -53,7 +53,10 @@ REPORTS = [
     now("left"),
     now("reports skipped", skipped=1),
 ]
-GUIDE = (Path(__file__).parents[3] / "docs/operations/agent.md").read_text(encoding="utf-8")
+GUIDE = "".join(
+    (Path(__file__).parents[3] / page).read_text(encoding="utf-8")
+    for page in ("docs/operations/agent.md", "docs/internals/operations-details.md")
+)
 
 
 @pytest.mark.parametrize("field", [field.name for field in dataclasses.fields(AgentConfig)])
