@@ -52,7 +52,8 @@ class Rejoining:
     """The process was evicted, and joins again with a new node id once its links are good.
 
     ``last_members`` are the members of its last view, and former ones that have probed it since. ``forcing``
-    is set while an operator forces a new cluster here. A ``probation`` runs between two checks.
+    is set while an operator forces a new cluster here. A ``probation`` runs between two checks, and
+    each interruption of it calls for another check.
     """
 
     epoch = move = None
@@ -80,7 +81,11 @@ class Rejoining:
     @property
     def reason(self) -> str:
         """The reason why rejoining is taking long."""
-        return "; ".join(part.reason for part in (self.probation, self.check, self.attempt) if part)
+        step = self.check or self.attempt
+        if self.probation is None:
+            return step.reason if step else ""
+        obstacle = step.reason if step else self.probation.obstacle
+        return "; ".join(filter(None, (obstacle, self.probation.reason)))
 
     @property
     def has_ended(self) -> bool:

@@ -10,9 +10,8 @@ from rapid.detection.failure_detector import FailureDetector, WindowedDetector
 from rapid.overlay.configuration import SEATED_VOTERS, Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import ANY_NODE, Context
-from rapid.protocol.join.rejoin_check import FIRST_SEQUENCE, LONGEST_PAUSE, find_observers, rejoin_targets
+from rapid.protocol.join.rejoin_check import FIRST_SEQUENCE, find_observers, rejoin_targets
 from rapid.protocol.messages import ConfigurationRequest, Probe, ProbeAck
-from rapid.protocol.outputs import Discover
 
 PACE = 2
 """The probe intervals between two rounds, as between the probes of an idle member."""
@@ -33,6 +32,8 @@ class Probation:
         self._context, self._settings = context, context.settings
         self.evictions, self._period = evictions, period
         self.due = self._ends = inf
+        self.obstacle = ""
+        """Why the period was interrupted; empty once a round has succeeded again."""
         self.informant: Endpoint | None = None
         """The member that was last asked for its view."""
         self._fetch_at = -inf
@@ -62,15 +63,27 @@ class Probation:
         )
 
     @property
+    def patience(self) -> float:
+        """The seconds for which this process tries to rejoin once the probation is interrupted or over.
+
+        Without damping it would be a member, and its timeout would begin only when somebody told it of its
+        eviction. So a silence may last for a period at least.
+        """
+        is_told = self.obstacle and self._has_quorum
+        return max(self._settings.rejoin_timeout, 0 if is_told else self._period)
+
+    @property
     def is_needed(self) -> bool:
         """Whether the cluster has too few voters to do without this one."""
         present = self.view.voter_count - len(self.view.seats)
         return self._context.identity.preferred.votes and present < SEATED_VOTERS
 
     def begin(self, now: float) -> None:
-        """Begin the period."""
-        self._context.stats["rejoins_damped"] += 1
-        self.due, self._ends = now, now + self._period
+        """Go on after a successful check. After an interruption, the period waits for a good round."""
+        self.due = now
+        if not self.obstacle:
+            self._context.stats["rejoins_damped"] += 1
+            self._ends = now + self._period
 
     def on_ack(self, ack: ProbeAck, now: float) -> None:
         """Count an answer to this round, and fetch the view of a member that has a newer one."""
@@ -99,7 +112,7 @@ class Probation:
         self._prober = sender
 
     def wake(self, now: float) -> bool:
-        """Begin or judge a round, and return whether the probation is over."""
+        """Begin or judge a round, and return whether the probation is over, or has an ``obstacle``."""
         if now < self.due:
             return False
         if not self._probed or now > self.due + self._settings.probe_timeout:
@@ -108,20 +121,21 @@ class Probation:
             self._probe((*self._detectors, *self._wider), now)
             return False
         if self.is_needed or (self._has_ended and not self._has_quorum):
+            self.obstacle = ""
             return True  # a cluster that has ended may need this process to found the next one
         missed = [peer for peer in self._asked.values() if peer in self._detectors]
         for observer in self._probed:
             if observer in self._detectors:
                 self._detectors[observer].record(observer not in missed, now)
-        if self._would_remove([observer for observer, one in self._detectors.items() if one.faulty]):
-            self._interrupt(now)
-        elif self._would_remove(missed):
+        if self._would_remove(faulty := [peer for peer, one in self._detectors.items() if one.faulty]):
+            self._interrupt(faulty)
+            return True
+        if self._would_remove(missed):
             self._probe(missed, now)
-        else:
-            self._ends = min(self._ends, now + self._period)
-            self._probed, self.due = (), min(now + PACE * self._settings.probe_interval, self._ends)
-            return now >= self._ends
-        return False
+            return False
+        self.obstacle, self._ends = "", min(self._ends, now + self._period)
+        self._probed, self.due = (), min(now + PACE * self._settings.probe_interval, self._ends)
+        return now >= self._ends
 
     def _follow(self, view: Configuration) -> None:
         self.view = view
@@ -134,14 +148,15 @@ class Probation:
         rings = sum(observer in reporters for observer in self._observers)
         return rings >= self._settings.l and len(reporters) >= min(2, len(self._detectors))
 
-    def _interrupt(self, now: float) -> None:
+    def _interrupt(self, faulty: Sequence[Endpoint]) -> None:
         context = self._context
         context.stats["probations_restarted"] += self._ends < inf
-        context.outbox.put(Discover())
+        what = "probes or health checks fail at" if self._has_quorum else "none of these addresses answers:"
+        self.obstacle = f"{what} {', '.join(map(str, faulty))}"
         self._detectors = {}
         self._follow(self.view)
         self._wider = (*rejoin_targets(context, self.view.endpoints), self._prober or context.me)
-        self._ends, self._probed, self.due = inf, (), now + LONGEST_PAUSE * self._settings.probe_interval
+        self._ends, self._probed, self.due = inf, (), inf
 
     def _probe(self, peers: Iterable[Endpoint], now: float) -> None:
         context = self._context

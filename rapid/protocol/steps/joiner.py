@@ -6,7 +6,7 @@ from math import inf
 from typing import Any
 
 from rapid.protocol.context import ANY_NODE
-from rapid.protocol.join.rejoin_check import RejoinCheck, former_members, rejoin_targets
+from rapid.protocol.join.rejoin_check import LONGEST_PAUSE, RejoinCheck, former_members, rejoin_targets
 from rapid.protocol.join.seed_answers import HESITATES
 from rapid.protocol.messages import (
     Admitted,
@@ -152,8 +152,15 @@ def wake_evicted(parts: Parts, state: Rejoining, now: float) -> None:
             assert state.timer is not None, "only an attempt gives up"
             state.timer.ends = inf  # without damping it would be back now, and no timeout would close it
     elif state.check is None and probation and (probation.wake(now) or parts.damping.pardon()):
-        state.probation, state.last_members = None, probation.view.endpoints
-        state.check = RejoinCheck(context, state.last_members, now, context.settings.join_backoff)
+        state.last_members = probation.view.endpoints
+        if probation.obstacle and not parts.damping.pardon():
+            pause = LONGEST_PAUSE * context.settings.probe_interval
+        else:
+            state.probation, pause = None, context.settings.join_backoff
+        state.check = RejoinCheck(context, state.last_members, now, pause)
+        state.check.reason = probation.obstacle or state.check.reason
+        assert state.timer is not None, "only an attempt gives up"
+        state.timer.ends = state.check.due + probation.patience
     wake(parts, state, now)
     if parts.state is state:
         force(parts, state, now)

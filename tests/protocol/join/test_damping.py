@@ -10,6 +10,7 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.join.damping import Damping
 from rapid.protocol.join.probation import Probation
 from rapid.protocol.messages import Probe
+from rapid.protocol.outputs import JoinFailed
 from rapid.simulation import ANY, Flap, Link, Uniform, World
 from rapid.simulation.random_worlds.lasting_fault import LASTING_FAULT, LastingFault
 from rapid.simulation.scenarios import stable_cluster
@@ -216,6 +217,78 @@ def test_a_rejoin_timeout_closes_no_member_that_would_have_returned():
     world.run(20)
     world.heal()
     assert world.run_until(lambda: is_in(world), 60)
+
+
+def isolate(world):
+    world.isolate(BAD)
+
+
+def mute(world):
+    world.link(BAD, ANY, Link(loss=1.0))
+
+
+def lose_many(world):
+    world.link(ANY, BAD, Link(loss=0.6))
+
+
+def crash_the_others(world):
+    world.crash(["m0:7400", "m1:7400", "m3:7400"])
+
+
+def read_failure(world):
+    return next((one.reason for _, one in process(world).events if isinstance(one, JoinFailed)), None)
+
+
+@pytest.mark.parametrize("fault", [isolate, mute, lose_many, crash_the_others])
+def test_a_rejoin_timeout_closes_a_member_whose_links_fail_for_good(fault):
+    world = on_probation(rejoin_timeout=60)
+    fault(world)
+    assert not world.run_until(lambda: read_failure(world), 60)
+    assert world.run_until(lambda: read_failure(world), 25)
+    assert re.search("answer.*; it was evicted 3 times", read_failure(world))
+
+
+def test_a_rejoin_timeout_closes_a_member_that_is_cut_off_as_its_probation_ends():
+    world = on_probation(rejoin_timeout=60)
+    assert world.run_until(lambda: "evicted" not in process(world).node.join_problem, 40)
+    world.isolate(BAD)
+    assert world.run_until(lambda: read_failure(world), 65)
+
+
+def test_a_short_rejoin_timeout_closes_an_unhealthy_member_and_names_the_check():
+    sick = set()
+    world = World(1, Settings.lan(rejoin_timeout=8))
+    for index in range(4):
+        world.add(f"m{index}:7400", health_check=lambda endpoint: endpoint not in sick)
+    world.start()
+    world.expect_agreement(30)
+    for _ in range(2):
+        world.run(3)
+        time_to_return(world)
+    cut_off(world)
+    world.run(10)
+    sick.add(BAD)
+    assert world.run_until(lambda: read_failure(world), 25)
+    assert re.search("finds it unhealthy.*; it was evicted 3 times", read_failure(world))
+
+
+def test_a_rejoin_timeout_begins_anew_whenever_the_links_work():
+    world = on_probation(rejoin_timeout=15)
+    flip_flop(world, BAD)
+    assert not world.run_until(lambda: read_failure(world), 300)
+    world.heal()
+    world.expect_agreement(60)
+
+
+def test_the_reason_names_the_present_obstacle_first():
+    world = on_probation()
+    world.isolate(BAD)
+    for seconds in (6, 30):
+        world.run(seconds)
+        assert re.match("none of these addresses answers: m.*; it was ev", process(world).node.join_problem)
+    world.heal()
+    world.run(20)
+    assert process(world).node.join_problem.startswith("it was evicted 3 times")
 
 
 # -- the promise of the manual
