@@ -157,6 +157,7 @@ class Process(ScheduledProcess):
             coroutine: Any = task.get_coro()
             with suppress(Exception, asyncio.CancelledError, GeneratorExit, BaseExceptionGroup):
                 for error in UNWINDING:
+                    self.machine.slept -= 1.0  # a wait that outlasts cancellations must reach its deadline
                     context.run(coroutine.throw, error())
         self._deferred.clear()
 
