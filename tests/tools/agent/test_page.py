@@ -129,6 +129,17 @@ async def test_members_are_grouped_by_a_metadata_key() -> None:
         await text(page, "#found", "4 of 12")
 
 
+@pytest.mark.parametrize("size", [3, 20])
+async def test_a_tile_shows_all_of_its_metadata(size: int) -> None:
+    stub = Stub()
+    metadata = {"role": "cache", "url": "http://cache-0.cache.shop.svc.cluster.local:8080", "zone": "west"}
+    stub.change(member(number, metadata=metadata) for number in range(size))
+    async with shown(stub) as page:
+        await contains(page, f".tile[data-endpoint='{at(1)}'] .more", metadata["url"])
+        assert await page.evaluate("""[...document.querySelectorAll(".tile .more")].every(
+            line => line.scrollWidth <= line.clientWidth && line.scrollHeight <= line.clientHeight)""")
+
+
 async def test_reports_are_shown_as_they_arrive() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(20))
