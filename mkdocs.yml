@@ -23,6 +23,11 @@ theme:
 
 extra_css: [site.css]
 
+plugins: [search, offline]
+extra:
+  # without a script of this name, the offline plugin would make each page load one from the internet
+  polyfills: [iframe-worker.js]
+
 validation:
   omitted_files: warn
   absolute_links: warn
@@ -43,21 +48,27 @@ nav:
   - tutorial.md
   - concepts.md
   - limits.md
-  - Build:
+  - Embed a member:
       - guides/membership.md
+      - guides/applications.md
+      - guides/grpc.md
+      - guides/fastapi.md
+      - guides/aiohttp.md
+      - guides/threads.md
       - guides/workers.md
-      - operations/containers.md
-      - operations/discovery.md
+      - guides/development.md
+      - guides/testing.md
+  - Divide work:
+      - guides/rebalancing.md
       - guides/leaders-and-shards.md
       - guides/run-once.md
       - guides/locks.md
       - guides/messages.md
-      - guides/applications.md
       - guides/placement.md
       - guides/torchrun.md
-      - guides/development.md
-      - guides/testing.md
   - Run:
+      - operations/containers.md
+      - operations/discovery.md
       - operations/operating.md
       - operations/timing.md
       - operations/busy.md
@@ -89,6 +100,7 @@ nav:
           - rapid.integrations.socketio: reference/api/rapid.integrations.socketio.md
       - Command line: reference/cli.md
       - Metrics and log events: reference/telemetry.md
+      - internals/member-details.md
   - How it works:
       - internals/design.md
       - internals/ownership.md

@@ -14,7 +14,7 @@ from tests.support.waiting import WITHIN, wait_until
 
 from .catalogue import PROGRAMS, make_variables
 
-PAGE = ROOT / "docs/guides/applications.md"
+PAGE = ROOT / "docs/guides/threads.md"
 CUT_OFF = "ASGI callable returned without completing response."
 
 pytestmark = pytest.mark.timeout(300)

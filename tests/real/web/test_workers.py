@@ -27,7 +27,7 @@ def uvicorn(servers, port, count):
 
 
 def gunicorn(servers, port, count):
-    blocks = [block.code for block in python(ROOT / "docs/guides/applications.md")]
+    blocks = [block.code for block in python(ROOT / "docs/guides/threads.md")]
     (shop,), (hooks,) = (
         [code for code in blocks if mark in code] for mark in ("from flask", "def post_worker")
     )

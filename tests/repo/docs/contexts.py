@@ -51,7 +51,7 @@ async def a_shell_with_seeds(bench: PageRunner) -> None:
 
 
 OF_PAGES: dict[str, Callable[[PageRunner], Awaitable[None]]] = {
-    "docs/guides/applications.md": a_shell_with_seeds,
+    "docs/guides/threads.md": a_shell_with_seeds,
 }
 
 

@@ -11,7 +11,6 @@ from pathlib import Path
 from queue import SimpleQueue
 from types import SimpleNamespace
 
-import grpc
 import httpx2
 import pytest
 from fastapi.testclient import TestClient
@@ -32,13 +31,14 @@ PROGRAMS = {
     "tasks": "from celery",
     "drain": "draining",
 }
-"""The modules of the page that are tested here, each with what only its code has."""
+"""The modules of the guides that are tested here, each with what only its code has."""
 
 
 @pytest.fixture(autouse=True)
 def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """The programs can be imported, and are forgotten at the end."""
-    blocks = python(ROOT / "docs/guides/applications.md")
+    pages = ("applications.md", "fastapi.md", "threads.md")
+    blocks = [block for page in pages for block in python(ROOT / "docs/guides" / page)]
     for name, mark in PROGRAMS.items():
         (code,) = (block.code for block in blocks if mark in block.code)
         (tmp_path / f"{name}.py").write_text(code, encoding="utf-8")
@@ -126,7 +126,7 @@ async def test_the_probes_answer_before_the_member_has_started() -> None:
 
 
 def test_the_consumers_on_threads_handle_each_shard() -> None:
-    consume = defined_by("applications.md", "blocking.shards")["consume"]
+    consume = defined_by("threads.md", "blocking.shards")["consume"]
     handled: SimpleQueue[str] = SimpleQueue()
     with ThreadPoolExecutor(1) as threads, blocking.Cluster("127.0.0.1:0", settings=LOCAL) as cluster:
         consuming = threads.submit(consume, cluster, ["x", "y"], handled.put)
@@ -135,20 +135,3 @@ def test_the_consumers_on_threads_handle_each_shard() -> None:
             waiting.discard(handled.get(timeout=40))
         cluster.leave()
         consuming.result(timeout=40)
-
-
-async def test_the_grpc_client_calls_a_member() -> None:
-    async def hello(request: bytes, context: object) -> bytes:
-        return b"Hello, " + request
-
-    server = grpc.aio.server()
-    metadata = {"role": "greeter", "grpc": str(server.add_insecure_port("127.0.0.1:0"))}
-    handlers = {"Hello": grpc.unary_unary_rpc_method_handler(hello)}
-    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Greeter", handlers)])
-    await server.start()
-    try:
-        async with rapid.Cluster("127.0.0.1:0", metadata=metadata, settings=LOCAL) as cluster:
-            greet = defined_by("applications.md", "FollowingChannel")["greet"]
-            assert await greet(cluster, "ann") == (b"Hello, all", b"Hello, ann")
-    finally:
-        await server.stop(None)

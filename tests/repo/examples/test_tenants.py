@@ -99,4 +99,4 @@ def test_the_service_has_at_most_25_lines_and_is_the_recipe() -> None:
     root = Path(__file__).parents[3]
     source = (root / "examples" / "tenants.py").read_text(encoding="utf-8")
     assert len([line for line in source.splitlines() if line]) <= 25
-    assert source in (root / "docs/guides/applications.md").read_text(encoding="utf-8")
+    assert source in (root / "docs/guides/fastapi.md").read_text(encoding="utf-8")
