@@ -58,18 +58,29 @@ nav:
       - guides/workers.md
       - guides/development.md
       - guides/testing.md
+      - guides/random-faults.md
   - Divide work:
+      - guides/hash-rings.md
       - guides/rebalancing.md
       - guides/leaders-and-shards.md
+      - guides/shard-state.md
+      - guides/stopping-work.md
+      - guides/fencing.md
       - guides/run-once.md
+      - guides/run-command.md
       - guides/locks.md
       - guides/messages.md
       - guides/placement.md
+      - guides/placement-policies.md
       - guides/torchrun.md
   - Run:
-      - operations/containers.md
-      - operations/discovery.md
       - operations/operating.md
+      - operations/deploy.md
+      - operations/containers.md
+      - operations/witness.md
+      - operations/discovery.md
+      - operations/recovery.md
+      - operations/monitoring.md
       - operations/timing.md
       - operations/busy.md
       - operations/status.md
@@ -101,6 +112,8 @@ nav:
       - Command line: reference/cli.md
       - Metrics and log events: reference/telemetry.md
       - internals/member-details.md
+      - internals/work-details.md
+      - internals/operations-details.md
   - How it works:
       - internals/design.md
       - internals/ownership.md
