@@ -45,6 +45,11 @@ def test_a_pickle_of_a_release_loads_whole(release):
         assert describe(pickle.loads(pickle.dumps(value))) == describe(value), name
 
 
+@pytest.mark.parametrize("release", list_since("0.6.0"))
+def test_pickled_settings_equal_those_that_the_same_call_makes_today(release):
+    assert load(release, "Settings") == rapid.Settings.local(join_timeout=77.0, queue_limit=12345678)
+
+
 def test_a_pickle_loads_in_a_process_that_has_not_imported_the_library():
     program = "import base64, pickle, sys; print(pickle.loads(base64.b64decode(sys.argv[1])).version)"
     done = run_python("-W", "error", "-c", program, PICKLES["0.1.0"]["FencingToken"]["pickle"])
