@@ -15,6 +15,7 @@ from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.settings import Settings
+from rapid.testing.deadline import Deadline
 from rapid.testing.faults import ActiveFault
 from rapid.testing.hosts import Switch
 from rapid.testing.located import HasEndpoint, Located
@@ -154,15 +155,16 @@ class Network:
     ) -> Result:
         """Wait until ``condition()`` returns a true value, and return that value.
 
+        If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added to the timeout.
+
         Raises:
             WaitTimeout: That took longer than ``timeout`` seconds. The message has the state of each member.
         """
         require_callable("condition", condition, "a function without arguments")
         timeout = to_seconds("timeout", timeout)
-        loop = asyncio.get_running_loop()
-        began = loop.time()
+        deadline = None if timeout is None else Deadline(self, timeout)
         while not (result := condition()):
-            if timeout is not None and loop.time() - began >= timeout:
+            if deadline is not None and deadline.has_passed():
                 members = ", ".join(self._describe_members()) or "none"
                 raise WaitTimeout(f"the condition did not hold within {timeout} s; members: {members}")
             await asyncio.sleep(POLL_INTERVAL)
@@ -170,6 +172,11 @@ class Network:
             result.close()
             raise SettingsError("condition", "it returned a coroutine; give a plain function")
         return result
+
+    def _find_damping(self) -> float:
+        """Return the most seconds for which flap damping may keep out a member that is evicted now."""
+        evicted = (one for one in self._clusters if one.status.state is MemberState.EVICTED)
+        return max((one.settings.rejoin_damping for one in evicted if one.stats["rejoins_damped"]), default=0)
 
     def _describe_members(self) -> Iterable[str]:
         return map(repr, self._clusters)

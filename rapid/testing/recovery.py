@@ -8,6 +8,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from rapid.errors import WaitTimeout
+from rapid.testing.deadline import Deadline
 
 if TYPE_CHECKING:
     from rapid.testing.virtual_hosts import VirtualHosts
@@ -23,12 +24,12 @@ async def await_health(
     The members must stay the same for ``steady`` probe intervals, because a fault that has ended may still
     evict one. Their versions must agree only at the end: schedules and updates keep making new ones.
     """
-    deadline, since = network.now + seconds, inf
+    deadline, since = Deadline(network, seconds), inf
     while True:
         problems = list(_find_problems(network, members))
         since = inf if problems else min(since, network.now)
         if problems := problems or list(_find_laggards(network, members)):
-            if network.now >= deadline:
+            if deadline.has_passed():
                 raise WaitTimeout(f"{problem} within {seconds:g} s: {'; '.join(problems)}")
         elif network.now >= since + steady * network.settings.probe_interval:
             return

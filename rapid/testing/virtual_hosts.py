@@ -149,7 +149,10 @@ class VirtualHosts(Network):
         condition: Callable[[], Result],
         timeout: Duration | None = 120.0,  # noqa: ASYNC109 - the error describes the members
     ) -> Result:
-        """Wait until ``condition()`` returns a true value, for at most ``timeout`` virtual seconds."""
+        """Wait until ``condition()`` returns a true value, for at most ``timeout`` virtual seconds.
+
+        If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added to the timeout.
+        """
         return await super().until(condition, timeout)
 
     # what happened
@@ -179,6 +182,9 @@ class VirtualHosts(Network):
     def digest(self) -> str:
         """A hash of the timeline and of the time and size of each frame. Equal runs have equal ones."""
         return self._timeline.digest()
+
+    def _find_damping(self) -> float:
+        return max((host.process.read_damping() for host in self._wires.hosts.values()), default=0)
 
     def _describe_members(self) -> Iterable[str]:
         """Describe each host's member, also one that a program has created."""

@@ -206,3 +206,32 @@ def test_a_bug_in_that_service_is_found_in_50_seeds_and_shrunk_to_three_faults(b
     print(failure.value.__notes__[-1])
     assert 1 <= len(read_report(failure.value)) <= 3
     VirtualNetwork(seed=seed, strict=True).run(read_manual())
+
+
+async def damp(network):
+    """Return a member that has just been evicted for the third time, and whose links work."""
+    *_, victim = await network.start(4)
+    for _ in range(3):
+        await network.until(lambda: victim.status.is_ready)
+        with network.isolate(victim):
+            await asyncio.sleep(12)
+        await network.until(lambda: victim.status.state is rapid.MemberState.EVICTED)
+    return victim
+
+
+@virtual
+async def test_the_recovery_allows_for_flap_damping(network) -> None:
+    victim = await damp(network)
+    await network.inject_faults(1, faults=[], recovery=15)
+    assert victim.stats["rejoins_damped"] == 1
+
+
+@virtual
+async def test_a_wait_allows_for_flap_damping_but_still_ends(network) -> None:
+    victim = await damp(network)
+    await network.until(lambda: victim.status.is_ready, 15)
+    assert victim.stats["rejoins_damped"] == 1
+    began = network.now
+    with pytest.raises(rapid.WaitTimeout):
+        await network.until(lambda: False, 2)
+    assert network.now < began + 3

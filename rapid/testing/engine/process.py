@@ -12,7 +12,7 @@ from typing import Any
 from rapid._member.runtime import process_exit
 from rapid.testing.engine.loop import Loop
 from rapid.testing.engine.scheduler import Handle, ScheduledProcess, Scheduler
-from rapid.views.status import MemberStatus
+from rapid.views.status import MemberState, MemberStatus
 
 UPTIME = 1000.0
 """What each monotonic clock reads when a run begins."""
@@ -98,10 +98,20 @@ class Process(ScheduledProcess):
 
     def read_status(self) -> MemberStatus | None:
         """Return the status of this process's member, whichever code has created it."""
+        found: list[MemberStatus] = [run._feed.status for run in self._list_runs()]
+        return min(found, key=lambda status: status.state, default=None)
+
+    def read_damping(self) -> float:
+        """Return the most seconds for which flap damping may keep out this process's member, if evicted."""
+        runs = (run for run in self._list_runs() if run._feed.status.state is MemberState.EVICTED)
+        return max(
+            (run._settings.rejoin_damping for run in runs if run.counts()["rejoins_damped"]), default=0.0
+        )
+
+    def _list_runs(self) -> list[Any]:
         # the registry for the end of the process is the one place that knows all open members
-        runs: list[Any] = list(process_exit._members)
-        found: list[MemberStatus] = [run._feed.status for run in runs if run.environment is self]
-        return None if self.is_dead else min(found, key=lambda status: status.state, default=None)
+        runs: list[Any] = [] if self.is_dead else list(process_exit._members)
+        return [run for run in runs if run.environment is self]
 
     # faults
 

@@ -10,6 +10,7 @@ from math import ceil, inf
 
 import rapid
 from rapid.testing import VirtualNetwork
+from rapid.testing.deadline import Deadline
 
 SHARDS = ("a", "b", "c")
 GRACE = 30.0
@@ -161,9 +162,9 @@ class Deployment:
 
     async def wait(self, condition, seconds, problem):
         seconds += self.delay
-        deadline = self.network.now + seconds
+        deadline = Deadline(self.network, seconds)
         while not condition():
-            assert self.network.now < deadline, f"{problem} after {seconds:g} s: {self._describe()}"
+            assert not deadline.has_passed(), f"{problem} after {seconds:g} s: {self._describe()}"
             await asyncio.sleep(STEP)
 
     async def settle(self, seconds=150.0):

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from math import inf
 
 import rapid
+from rapid.testing.deadline import Deadline
 from tests.virtual.worlds.bodies import SWALLOWING
 from tests.virtual.worlds.ledger import Ledger
 from tests.virtual.worlds.replica import Replica
@@ -113,9 +114,9 @@ class World:
             self._call(term.item)
 
     async def wait(self, condition, promise, problem, limit=SETTLES_WITHIN):
-        deadline = self.network.now + limit
+        deadline = Deadline(self.network, limit)
         while not condition():
-            if self.network.now > deadline:
+            if deadline.has_passed():
                 self.ledger.violate(
                     promise, f"after {limit:g} s {problem() if callable(problem) else problem}"
                 )

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from random import Random
 
 import rapid
+from rapid.testing.deadline import Deadline
 from rapid.testing.nemesis import ALL_KINDS
 from tests.virtual.worlds.crossed.lasting import LASTING, bound
 from tests.virtual.worlds.crossed.oracle import Oracle, Violation
@@ -150,9 +151,9 @@ class World:
         )
 
     async def _expect(self, condition, problem):
-        deadline = self.network.now + 90
+        deadline = Deadline(self.network, 90)
         while not condition():
-            if self.network.now > deadline:
+            if deadline.has_passed():
                 raise Violation("work resumes", problem)
             await asyncio.sleep(0.2)
 
