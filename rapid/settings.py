@@ -144,8 +144,8 @@ class Settings:
     waits for. The warning is repeated at intervals that double, up to 64 times this value."""
     rejoin_timeout: float = inf
     """Seconds that an evicted process tries to join again before it is closed; ``inf`` for no limit. Lower it
-    where a supervisor restarts the process. It does not run while flap damping keeps out a process whose
-    links work, and begins anew when they fail."""
+    where a supervisor restarts the process. Flap damping stops it. It begins anew when members answer the
+    process although its links have failed again."""
     bootstrap_delay: float = 0.5
     """Seconds that the first seed looks for an existing cluster at the other seeds before it forms one. A
     longer delay makes two clusters less likely and the first start slower."""

@@ -63,16 +63,6 @@ class Probation:
         )
 
     @property
-    def patience(self) -> float:
-        """The seconds for which this process tries to rejoin once the probation is interrupted or over.
-
-        Without damping it would be a member, and its timeout would begin only when somebody told it of its
-        eviction. So a silence may last for a period at least.
-        """
-        is_told = self.obstacle and self._has_quorum
-        return max(self._settings.rejoin_timeout, 0 if is_told else self._period)
-
-    @property
     def is_needed(self) -> bool:
         """Whether the cluster has too few voters to do without this one."""
         present = self.view.voter_count - len(self.view.seats)

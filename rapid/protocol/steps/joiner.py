@@ -119,6 +119,10 @@ def on_ack_of_evicted(parts: Parts, state: Rejoining, ack: ProbeAck, token: Toke
     if state.check is not None:
         state.check.on_answered(ack.sequence)
         state.check.on_examined(ack.sender, ack.passed)
+        if ack.size and state.timer is not None and state.timer.ends == inf:
+            # without damping it would learn of its next eviction now, and check its links at once
+            settings = parts.context.settings
+            state.timer.ends = now + settings.rejoin_timeout + LONGEST_PAUSE * settings.probe_interval
     if state.forcing is not None:
         state.forcing.on_heard(ack)
 
@@ -159,8 +163,6 @@ def wake_evicted(parts: Parts, state: Rejoining, now: float) -> None:
             state.probation, pause = None, context.settings.join_backoff
         state.check = RejoinCheck(context, state.last_members, now, pause)
         state.check.reason = probation.obstacle or state.check.reason
-        assert state.timer is not None, "only an attempt gives up"
-        state.timer.ends = state.check.due + probation.patience
     wake(parts, state, now)
     if parts.state is state:
         force(parts, state, now)

@@ -211,14 +211,6 @@ def test_a_restart_ends_a_probation():
     assert world.run_until(lambda: is_in(world), PROMPT)
 
 
-def test_a_rejoin_timeout_closes_no_member_that_would_have_returned():
-    world = on_probation(rejoin_timeout=5)
-    world.isolate(BAD)
-    world.run(20)
-    world.heal()
-    assert world.run_until(lambda: is_in(world), 60)
-
-
 def isolate(world):
     world.isolate(BAD)
 
@@ -231,28 +223,26 @@ def lose_many(world):
     world.link(ANY, BAD, Link(loss=0.6))
 
 
-def crash_the_others(world):
-    world.crash(["m0:7400", "m1:7400", "m3:7400"])
-
-
 def read_failure(world):
     return next((one.reason for _, one in process(world).events if isinstance(one, JoinFailed)), None)
 
 
-@pytest.mark.parametrize("fault", [isolate, mute, lose_many, crash_the_others])
-def test_a_rejoin_timeout_closes_a_member_whose_links_fail_for_good(fault):
-    world = on_probation(rejoin_timeout=60)
+@pytest.mark.parametrize(("fault", "seconds"), [(isolate, 20), (isolate, 123), (mute, 47)])
+def test_a_rejoin_timeout_closes_no_member_that_would_have_returned(fault, seconds):
+    """Without damping it would be a member as the fault begins, and hear of no eviction until the repair."""
+    world = on_probation(rejoin_timeout=5)
     fault(world)
-    assert not world.run_until(lambda: read_failure(world), 60)
-    assert world.run_until(lambda: read_failure(world), 25)
-    assert re.search("answer.*; it was evicted 3 times", read_failure(world))
+    world.run(seconds)
+    world.heal()
+    assert world.run_until(lambda: is_in(world), 60)
 
 
-def test_a_rejoin_timeout_closes_a_member_that_is_cut_off_as_its_probation_ends():
+def test_a_rejoin_timeout_closes_a_member_whose_links_stay_bad():
     world = on_probation(rejoin_timeout=60)
-    assert world.run_until(lambda: "evicted" not in process(world).node.join_problem, 40)
-    world.isolate(BAD)
-    assert world.run_until(lambda: read_failure(world), 65)
+    lose_many(world)
+    assert not world.run_until(lambda: read_failure(world), 60)
+    assert world.run_until(lambda: read_failure(world), 40)
+    assert re.search("answer.*; it was evicted 3 times", read_failure(world))
 
 
 def test_a_short_rejoin_timeout_closes_an_unhealthy_member_and_names_the_check():
@@ -268,7 +258,7 @@ def test_a_short_rejoin_timeout_closes_an_unhealthy_member_and_names_the_check()
     cut_off(world)
     world.run(10)
     sick.add(BAD)
-    assert world.run_until(lambda: read_failure(world), 25)
+    assert world.run_until(lambda: read_failure(world), 35)
     assert re.search("finds it unhealthy.*; it was evicted 3 times", read_failure(world))
 
 
