@@ -17,6 +17,7 @@ from rapid._member.runtime.feed import Changes, Views
 from rapid._member.runtime.lifetime import Lifetime
 from rapid._member.runtime.options import AnyFailureDetector, Options, detector_factory
 from rapid._member.runtime.seeds import as_seeds, is_wildcard, static
+from rapid._member.runtime.services.inline import Inline, InlineSubscription
 from rapid._member.runtime.services.lease import Lease, find_lease
 from rapid._member.runtime.sickness import CheckFunction, SelfCheck
 from rapid._member.runtime.subscription import Callback, ListCalls, Subscription, WatchCalls
@@ -636,11 +637,16 @@ class Cluster(Lifetime):
             A function that ends the subscription.
         """
         require_function("callback", callback, 1, "a function that takes a change")
+        if isinstance(callback, Inline):
+            self._services.require_same_process()
+            return self._begin_subscription(InlineSubscription(self._feed, callback))
         return self._subscribe(lambda change: [(callback, change)], None)
 
     def _subscribe(self, list_calls: ListCalls, watches: WatchCalls | None) -> Callable[[], None]:
         self._services.require_same_process()
-        subscription = Subscription(self._feed, list_calls, watches)
+        return self._begin_subscription(Subscription(self._feed, list_calls, watches))
+
+    def _begin_subscription(self, subscription: Subscription | InlineSubscription) -> Callable[[], None]:
         try:
             asyncio.get_running_loop()
         except RuntimeError:

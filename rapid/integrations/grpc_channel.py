@@ -6,6 +6,7 @@ import asyncio
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import dataclass
 from functools import cached_property
 from types import MappingProxyType, TracebackType
@@ -14,10 +15,11 @@ from weakref import WeakSet
 
 from rapid._base.callables import require_function, seems_async
 from rapid._base.grpc_import import grpc
+from rapid._member.runtime.services.inline import Inline
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
-from rapid.integrations.grpc_calls import KINDS, Backend, NoBackendError, ProxyCall, create_error
+from rapid.integrations.grpc_calls import KINDS, Backend, NoBackendError, ProxyCall
 from rapid.integrations.services import service_address
 from rapid.overlay.member import LEVEL_0_5, Member
 from rapid.views.hashing import HashRing, RingKey
@@ -27,8 +29,6 @@ _State = grpc.ChannelConnectivity
 _BEST_FIRST = (_State.READY, _State.CONNECTING, _State.IDLE)
 _STATE_INTERVAL = 0.02
 """Seconds between two looks at the state. It depends on the view, and on channels that come and go."""
-_FIRST_PAUSE, _LONGEST_PAUSE = 0.001, 0.1
-"""Seconds between two looks of a call that waits for a backend. They double, since many calls may wait."""
 _OPTIONS = ("timeout", "metadata", "credentials", "wait_for_ready", "compression")
 """The arguments of a call after its requests. gRPC takes them by position if the requests are a stream."""
 
@@ -140,19 +140,29 @@ class Call:
         self._root = root
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        options = dict(zip(_OPTIONS, args[1:], strict=False)) | kwargs
-        if self._root is None or not options.get("wait_for_ready"):
-            return self._begin(self._pick(), args, kwargs)
-        # the call waits here and not in gRPC, which would bind it to a member that may never answer
-        root, clock = self._root, asyncio.get_running_loop().time
+        try:
+            channel = self._pick()
+        except NoBackendError:
+            options = dict(zip(_OPTIONS, args[1:], strict=False)) | kwargs
+            if self._root is None or not options.get("wait_for_ready"):
+                raise
+            return self._begin_later(self._root, args[:1], options)
+        return self._begin(channel, args, kwargs)
+
+    def _begin_later(self, root: FollowingChannel, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        """Return a call that begins once a view has a backend."""
+        clock = asyncio.get_running_loop().time
         deadline = None if options.get("timeout") is None else clock() + options["timeout"]
-        root._current()  # raises outside the context
+        if self._kind.startswith("unary"):
+            # gRPC would serialize the request now, so the caller may reuse it
+            with suppress(Exception):  # one that cannot be copied is sent as it is then
+                args = deepcopy(args)
 
         async def begin() -> Any:
             channel = await root._wait_for_backend(self._pick, deadline)
             if deadline is not None:
                 options["timeout"] = deadline - clock()
-            return self._begin(channel, args[:1], options)
+            return self._begin(channel, args, options)
 
         call = KINDS[self._kind]()
         call.attach_later(begin, deadline)
@@ -173,9 +183,10 @@ class FollowingChannel(_ChannelMethods):
     entered.
 
     A call stays with its member once it has begun, and is never retried. When a member has failed but is not
-    removed yet, the caller gets the error, and can repeat the call if that is safe. A call with
-    ``wait_for_ready=True`` begins when a member is connected, and waits for that within its ``timeout``.
-    Interceptors see a call when it begins.
+    removed yet, the caller gets the error, and can repeat the call if that is safe. With
+    ``wait_for_ready=True``, a call waits for the connection to its member, and fails if that member is
+    removed. While no member provides the service, it first waits for one. Only the call's own ``timeout``
+    limits that wait, because interceptors and a service config apply once the call has a member.
 
     Args:
         cluster: The member whose view is followed.
@@ -234,7 +245,8 @@ class FollowingChannel(_ChannelMethods):
         self._closing: dict[Backend, asyncio.Task[None]] = {}
         """Channels to removed members, which close after ``grace`` seconds."""
         self._waiting_calls = WeakSet[ProxyCall]()
-        """The calls with ``wait_for_ready``. Those that have begun are closed with their backend."""
+        """The calls that found no backend. Those that have begun since are closed with their backend."""
+        self._view_changed = asyncio.Event()
         self._unsubscribe: Callable[[], None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -243,7 +255,7 @@ class FollowingChannel(_ChannelMethods):
             raise StateError("a FollowingChannel can be entered only once; create a new one")
         self._providers = self._follow(self._cluster.view)
         # channels to removed members must close even when there are no calls
-        self._unsubscribe = self._cluster.subscribe(self._on_change)
+        self._unsubscribe = self._cluster.subscribe(Inline(self._on_change))
         return self
 
     async def __aexit__(
@@ -318,25 +330,20 @@ class FollowingChannel(_ChannelMethods):
     async def _wait_for_backend(
         self, pick: Callable[[], grpc.aio.Channel], deadline: float | None
     ) -> grpc.aio.Channel:
-        """Return a connected channel of ``pick``. Pick again if it cannot connect, or the view changes."""
-        channel, served, pause, late = None, None, _FIRST_PAUSE, grpc.StatusCode.DEADLINE_EXCEEDED
+        """Return the channel of ``pick`` in the first view that has one."""
         try:
             async with asyncio.timeout_at(deadline):
                 while True:
-                    if channel is None or served is not self._current() or _is_failing(channel):
-                        channel, served = None, self._current()
-                        with suppress(NoBackendError):
-                            channel = pick()
-                    if channel is not None and channel.get_state(try_to_connect=True) is _State.READY:
-                        return channel
-                    await asyncio.sleep(pause)
-                    pause = min(2 * pause, _LONGEST_PAUSE)
+                    with suppress(NoBackendError):
+                        return pick()
+                    await self._view_changed.wait()
         except TimeoutError:
-            if channel is None:
-                raise NoBackendError(f"Deadline Exceeded: {self._explain_absence()}", late) from None
-            raise create_error(late, f"Deadline Exceeded: no connection to {self._key!r}") from None
+            details = f"Deadline Exceeded: {self._explain_absence()}"
+            raise NoBackendError(details, grpc.StatusCode.DEADLINE_EXCEEDED) from None
 
     def _on_change(self, _: Change) -> None:
+        self._view_changed.set()
+        self._view_changed.clear()
         self._current()
 
     def _current(self) -> _Providers:

@@ -12,6 +12,7 @@ from rapid import __version__
 from rapid._base.concurrency.originals import Lock
 from rapid._base.counters import COUNTERS
 from rapid._deprecated import counters as deprecated
+from rapid._member.runtime.services.inline import Inline
 from rapid.errors import MissingExtraError
 from rapid.integrations import AnyCluster
 from rapid.integrations.metrics import METRICS, Metric, Sample, counters_of
@@ -61,7 +62,7 @@ class Instrumentation:
         self._tally = ChangeCounts()
         self._seen_first = False
         self._tracer = (tracer_provider or get_tracer_provider()).get_tracer(NAME, __version__)
-        self._unsubscribe = cluster.subscribe(self._record_change)
+        self._unsubscribe = cluster.subscribe(Inline(self._record_change))
         self._instruments = _Instruments.of(meter_provider)
         self._instruments.add(self)
 

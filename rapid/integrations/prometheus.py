@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from rapid._base.counters import COUNTERS
 from rapid._deprecated import counters as deprecated
+from rapid._member.runtime.services.inline import Inline
 from rapid.errors import MissingExtraError
 from rapid.integrations import AnyCluster
 from rapid.integrations.metrics import METRICS, counters_of, label_of
@@ -38,7 +39,7 @@ class ClusterCollector(Collector):
     def __init__(self, cluster: AnyCluster) -> None:
         self._cluster = cluster
         self._tally = ChangeCounts()
-        self._unsubscribe = cluster.subscribe(self._tally.count)
+        self._unsubscribe = cluster.subscribe(Inline(self._tally.count))
 
     def close(self) -> None:
         """Stop counting changes. The gauges remain. Thread-safe and idempotent."""

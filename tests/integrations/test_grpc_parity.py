@@ -1,11 +1,12 @@
 """A FollowingChannel behaves like gRPC's own channel: each test runs on both, with generated stubs."""
 
 import asyncio
+import json
 import os
 import pickle
 import signal
 import sys
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
@@ -61,6 +62,11 @@ class PassingStreams(grpc.aio.StreamStreamClientInterceptor):
         return await continuation(details, requests)
 
 
+class Deadline(grpc.aio.UnaryUnaryClientInterceptor):
+    async def intercept_unary_unary(self, continuation, details, request):
+        return await continuation(details._replace(timeout=0.05), request)
+
+
 class Client:
     """A member with one kind of channel."""
 
@@ -72,13 +78,15 @@ class Client:
         return serve(self.generated.services, self.cluster.endpoint, port)
 
     @asynccontextmanager
-    async def connect(self, port, options=()):
+    async def connect(self, port, options=(), interceptors=()):
+        options = [("grpc.enable_http_proxy", 0), *RETRY_SOON, *options]
+        interceptors = [*interceptors, *[Passing(), PassingStreams()] * (self.way == "intercepted")]
         if self.is_plain:
-            options = [("grpc.enable_http_proxy", 0), *RETRY_SOON, *options]
-            self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{port}", options)
+            self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{port}", options, interceptors=interceptors)
         else:
-            interceptors = [Passing(), PassingStreams()] * (self.way == "intercepted")
-            self.channel = FollowingChannel(self.cluster, "grpc", grace=0.05, interceptors=interceptors)
+            self.channel = FollowingChannel(
+                self.cluster, "grpc", grace=0.05, options=options, interceptors=interceptors
+            )
         async with self.channel as channel:
             self.stub = self.generated.services.EchoStub(channel.keyed(7) if self.way == "keyed" else channel)
             yield
@@ -187,21 +195,73 @@ async def test_without_a_backend(client):
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("before", ["no backend", "a dead backend"])
+@pytest.mark.parametrize("before", ["no backend", "a backend that is down"])
 async def test_wait_for_ready_waits_for_a_backend(client, before):
     port = free_port()
     async with client.connect(port):
-        if before == "a dead backend":
-            await client.cluster.update(metadata={"grpc": str(free_port())})
+        if before != "no backend":
+            await client.cluster.update(metadata={"grpc": str(port)})
         calls = client.call_each("hello", wait_for_ready=True, timeout=100)
         written = client.stub.StreamUnary(wait_for_ready=True)
         writing = asyncio.create_task(written.write(client.generated.Text(text="hello")))
         tasks = await read_each([*calls, written])
         assert not (await asyncio.wait(tasks, timeout=0.1))[0]
-        await client.cluster.update(metadata={})
         async with client.serve(port):
             assert await asyncio.gather(*tasks) == ["hello"] * 5
             await asyncio.gather(writing, return_exceptions=True)  # the answer may overtake its end
+
+
+@pytest.mark.each_value
+@pytest.mark.parametrize("source", ["interceptor", "service config"])
+async def test_a_deadline_of_the_channel_limits_the_wait_for_a_backend_that_is_down(client, source):
+    port = free_port()
+    config = json.dumps({"methodConfig": [{"name": [{}], "timeout": "0.05s"}]})
+    given = (
+        {"interceptors": [Deadline()]}
+        if source == "interceptor"
+        else {"options": [("grpc.service_config", config)]}
+    )
+    await client.cluster.update(metadata={"grpc": str(port)})
+    async with client.connect(port, **given), asyncio.timeout(10):
+        await expect_failure(
+            [client.call("UnaryUnary", "hello", wait_for_ready=True)], Code.DEADLINE_EXCEEDED
+        )
+
+
+async def test_close_gives_its_grace_to_a_call_that_was_just_made(client):
+    async with client.serve() as port, client.connect(port):
+        await client.cluster.wait_for(2)
+        call = client.call("UnaryUnary", "last", wait_for_ready=True)
+        await client.channel.close(grace=100)
+        assert not call.cancelled()
+        assert await finish(call) == "last"
+
+
+@pytest.mark.each_value
+@pytest.mark.parametrize("backend_is_late", [False, True])
+async def test_a_request_can_be_reused_after_one_turn_of_the_loop(client, backend_is_late):
+    if client.way == "intercepted" and not backend_is_late:
+        pytest.skip("gRPC itself serializes a request only after the interceptors")
+    port, request, calls = free_port(), client.generated.Text(), []
+    async with client.connect(port), AsyncExitStack() as stack:
+        if not backend_is_late:
+            await stack.enter_async_context(client.serve(port))
+            await client.cluster.wait_for(2)
+        for request.text in "abc":
+            calls.append(client.stub.UnaryUnary(request, wait_for_ready=True))
+            await asyncio.sleep(0)
+        if backend_is_late:
+            await stack.enter_async_context(client.serve(port))
+        assert [await finish(call) for call in calls] == list("abc")
+
+
+async def test_a_call_that_waits_for_a_dead_backend_fails_at_its_removal(generated):
+    async with rapid.Cluster(ANY, settings=LOCAL, metadata={"grpc": str(port := free_port())}) as cluster:
+        client = Client("following", cluster, generated)
+        async with client.connect(port), asyncio.timeout(10):
+            calls = client.call_each("hello", wait_for_ready=True)
+            await cluster.update(metadata={})
+            await expect_failure(calls, Code.UNAVAILABLE)
 
 
 @pytest.mark.linux
@@ -213,7 +273,7 @@ async def test_calls_fail_when_their_backend_goes(client, fate):
     path = os.pathsep.join([str(client.generated.folder), *sys.path])
     async with (
         started_on_loop(*command, env=os.environ | {"PYTHONPATH": path}, stdout=-1) as backend,
-        client.connect(int(await backend.stdout.readline()), PINGS * (fate == "SIGSTOP")),
+        client.connect(int(await backend.stdout.readline()), PINGS * (fate == "SIGSTOP" and client.is_plain)),
     ):
         await client.cluster.wait_for(2)
         awaited = await client.hang() + await client.hang(wait_for_ready=True)

@@ -7,6 +7,7 @@ this package and its modules list in ``__all__``:
   answers itself, so that they work while an application hangs or has entered no block.
 - ``lease_client``, ``lease`` and ``lease_rules``: exclusive work.
 - ``agreed_values``: small records that are part of each view.
+- ``inline``: a subscription without a task.
 - ``clock`` and ``environment``: time and randomness, which are virtual in tests.
 - ``setup`` and ``process``: for adapters, which create and start members.
 

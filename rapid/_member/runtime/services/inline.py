@@ -1,0 +1,74 @@
+"""The library's own subscriptions, which need no task and so outlast a shutdown that cancels all tasks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextvars import copy_context
+from dataclasses import dataclass
+from logging import WARNING
+
+from rapid._base.log import log
+from rapid._member.runtime.feed import Feed, Reader
+from rapid.errors import StateError
+from rapid.views.view import Change
+
+__all__ = ["Inline"]
+
+
+@dataclass(frozen=True)
+class Inline:
+    """Marks a plain, quick callback that needs no task: ``cluster.subscribe(Inline(callback))``."""
+
+    callback: Callable[[Change], None]
+
+    def __call__(self, change: Change) -> None:
+        self.callback(change)
+
+
+class InlineSubscription:
+    """Passes each change to an :class:`Inline` from a callback of one event loop."""
+
+    def __init__(self, feed: Feed, callback: Inline) -> None:
+        self._feed = feed
+        self._reader = Reader(feed)
+        self._callback = callback
+        self._ended = False
+
+    def begin(self) -> None:
+        """Begin on the running loop."""
+        self._loop, self._context = asyncio.get_running_loop(), copy_context()
+        self._wake()
+
+    def end(self) -> None:
+        """Stop: the callback is not called anymore. Thread-safe and idempotent."""
+        self._ended = True
+        self._reader.close()
+
+    def _wake(self) -> None:
+        if self._ended:
+            return
+        try:
+            self._loop.call_soon_threadsafe(self._deliver, context=self._context)
+        except RuntimeError:  # the loop is closed
+            self.end()
+            if not (self._feed.closed or self._feed.departs):
+                log.report(WARNING, "a subscription was cancelled while its member runs")
+
+    def _deliver(self) -> None:
+        while (change := self._take()) is not None:
+            try:
+                self._callback(change)
+            except Exception as error:
+                self._feed.callback_failed(self._callback.callback, error)
+
+    def _take(self) -> Change | None:
+        """Return the next change, or else arrange to be woken for it."""
+        try:
+            with self._feed.lock:
+                if (change := self._reader.take()) is None and not self._reader.ended:
+                    self._reader.call_when_woken(self._wake)
+                return change
+        except StateError as error:
+            log.error("a subscription has ended", reason=str(error))
+            return None
