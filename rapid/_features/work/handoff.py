@@ -43,10 +43,12 @@ class HandOff(Generic[Key]):
             await asyncio.wait(tasks)
         if term.restored and job.save is not None:
             await self._save(term, job.save)
+            term.save_ended = True
         await term.wait_until_finished()
         problem = await self._transfers.send(term)
         if problem is not None and term.saved is not None:
             self._reporter.state_lost(term.item, problem)
+        term.saved = None
 
     async def _finish_calls(self, term: Term[Key], deadline: float) -> bool:
         """Wait for the running calls, and for the nested ones that arrive meanwhile."""

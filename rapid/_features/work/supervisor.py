@@ -50,6 +50,10 @@ if TYPE_CHECKING:
 
 STARTS_AT_ONCE = 500
 """Terms that start, move or close in one turn of the event loop."""
+_CANCELLED = (
+    "the hand-off was cancelled; at a shutdown, cancel the task that is in the context only once, and await"
+    " it before you cancel other tasks or return from main"
+)
 
 
 class Supervisor(Generic[Key]):
@@ -421,6 +425,11 @@ class Supervisor(Generic[Key]):
                 # a departure right now would make the next owners wait for one more view
                 deadline = clock() + GOES_ON * self._client.durations.held
                 await state.changed.until(lambda: state.renewal and state.renewal.settled, deadline)
+        except asyncio.CancelledError:
+            for term in (*self._terms.values(), *self._ending):
+                if term.has_state:
+                    self._reporter.state_lost(term.item, _CANCELLED)
+            raise
         finally:
             await self._shut_down(following)
 

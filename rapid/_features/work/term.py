@@ -69,6 +69,7 @@ class Term(Generic[Key]):
         self.started = False
         """Whether the term was started and not interrupted since."""
         self.restored = False
+        self.save_ended = False
         self.serving = False
         """Whether the handler takes calls."""
         self.horizon = -1
@@ -89,6 +90,12 @@ class Term(Generic[Key]):
     def running(self) -> bool:
         """Whether ``run`` runs or, in a block without it, the handler takes calls."""
         return self.serving if self.block.job.run is None else self.in_run
+
+    @property
+    def has_state(self) -> bool:
+        """Whether the term has state that no hand-off has passed on, or reported as lost."""
+        is_unsaved = self.restored and self.block.job.save is not None and not self.save_ended
+        return is_unsaved or self.saved is not None
 
     def lease_end(self) -> float:
         """Return when the lease on the item ends. Thread-safe."""

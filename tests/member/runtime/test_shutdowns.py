@@ -10,7 +10,12 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid import Settings, blocking
+from rapid.integrations.grpc_channel import FollowingChannel
+from rapid.integrations.opentelemetry import Instrumentation
+from rapid.integrations.prometheus import ClusterCollector
 from rapid.testing import virtual
+from tests.support.ports import free_port
+from tests.support.waiting import until
 
 SETTINGS = Settings.local(exit_timeout=20)
 """A busy machine must not prevent the leave."""
@@ -191,7 +196,83 @@ def test_a_shutdown_leaves_and_ends(survivor, logs, way, enter):
     removal = next(change.removed[0] for change in changes if getattr(change, "removed", ()))
     assert removal.left
     if way != "cancel_one_by_one_from_the_last":  # it cancels work and subscriptions of a running member
-        assert not [entry for entry in logs if entry["log_level"] in ("warning", "error")]
+        assert not list_warnings(logs)
+
+
+async def cancel_and_await(tasks):
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def list_warnings(logs):
+    return [entry for entry in logs if entry["log_level"] in ("warning", "error")]
+
+
+async def test_adapters_follow_the_view_quietly_after_all_other_tasks_were_cancelled(logs):
+    earlier = asyncio.all_tasks()
+    async with rapid.Cluster("127.0.0.1:0") as cluster, FollowingChannel(cluster, "grpc") as channel:
+        collector, telemetry = ClusterCollector(cluster), Instrumentation(cluster)
+        await asyncio.sleep(0)
+        await cancel_and_await(asyncio.all_tasks() - earlier)
+        assert not list_warnings(logs)
+        call = channel.unary_unary("/a/b")(b"", wait_for_ready=True)
+        await asyncio.sleep(0)
+        await cluster.update(metadata={"grpc": str(free_port())})
+        await until(lambda: call.has_begun and collector._tally.changes == 1)
+    telemetry.close()
+    assert not list_warnings(logs)
+
+
+def test_an_adapter_warns_if_its_loop_has_ended_before_its_member(logs):
+    cluster = rapid.Cluster("127.0.0.1:0")
+    ClusterCollector(cluster)
+    asyncio.run(cluster.start())
+    for value in "ab":
+        asyncio.run(cluster.update(metadata={"key": value}))
+    events = [entry["event"] for entry in logs]
+    asyncio.run(cluster.close())
+    assert events.count("a subscription was cancelled while its member runs") == 1
+
+
+@pytest.mark.parametrize("cancelled", ["once", "again during save", "with all tasks"])
+@virtual
+async def test_a_shutdown_hands_off_state_or_warns_once(network, cancelled):
+    survivor, restored, saving = await network.add(), [], asyncio.Event()
+
+    async def save(shard):
+        saving.set()
+        return await asyncio.sleep(0.1, b"state")
+
+    async def restore(shard, state):
+        restored.append(state)
+
+    def create_shards(cluster):
+        return rapid.shards(cluster, 8, lambda *_: serve(), name="a", save=save, restore=restore)
+
+    async def member():
+        async with cluster, create_shards(cluster):
+            await serve()
+
+    cluster, earlier = rapid.Cluster(network.address(), seeds=[survivor.endpoint]), asyncio.all_tasks()
+    task = asyncio.create_task(member())
+    await network.until(lambda: len(restored) == 8)
+    await asyncio.sleep(5)
+    if cancelled == "with all tasks":
+        await cancel_and_await(asyncio.all_tasks() - earlier)
+    elif cancelled == "again during save":
+        task.cancel()
+        await saving.wait()
+        await cancel_and_await([task])
+    else:
+        async with create_shards(survivor):
+            await asyncio.sleep(10)
+            await cancel_and_await([task])
+            assert "state was not handed off" not in network.timeline()
+            assert restored.count(None) == 8 <= restored.count(b"state")
+        return
+    assert network.timeline().count("state was not handed off") == 1
+    assert cluster.stats["handoffs_failed"] == 8
 
 
 @virtual
