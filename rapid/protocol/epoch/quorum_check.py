@@ -248,7 +248,7 @@ class QuorumCheck:
             if majority:
                 self._sync.restart(now)
         if self.lost:
-            self._sync.begin(now)  # the sync may have stopped for lack of voters to draw
+            self._sync.begin(now)
         elif not self._votes:
             return self._continue_check(now)
         return min(expires, now + self._timeout)

@@ -89,7 +89,7 @@ class RandomSync:
         """
         left_out = self._find_indices((self._me, *failing))
         if len(left_out) == self._voters:
-            self.due = inf
+            self.due = inf if self.is_alone else now + self._interval  # the failing ones may recover
             return None
         if len(also_drawn := left_out | self._find_indices(self._drawn)) < self._voters:
             left_out = also_drawn

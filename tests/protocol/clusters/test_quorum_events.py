@@ -337,3 +337,13 @@ def test_a_member_survives_a_quorum_that_is_lost_for_days() -> None:
     world.start(members[2:])
     world.expect_agreement(30.0)
     assert not lost(left)
+
+
+@pytest.mark.parametrize("seconds", [5.0, 7.0, 9.0])
+def test_no_quorum_is_lost_after_the_other_voters_have_resumed(seconds: float) -> None:
+    world = stable_cluster(3, 1)
+    awake, *others = world.live
+    world.run(5.0)
+    world.pause([one.host.endpoint for one in others], seconds)
+    world.run(seconds + 1.0)
+    assert not world.run_until(lambda: lost(awake), 30.0)

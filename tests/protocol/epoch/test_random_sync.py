@@ -93,11 +93,12 @@ def test_one_member_is_drawn_in_each_probe_interval() -> None:
     assert drawer.sync.due == 7.0 + SETTINGS.probe_interval
 
 
-def test_failing_members_are_not_drawn_and_without_others_the_sync_ends() -> None:
+def test_failing_members_are_not_drawn_until_they_recover() -> None:
     drawer = Drawer()
     assert set(drawer.draw(6, failing=drawer.others[3:])) == set(drawer.others[:3])
     assert drawer.draw(1, failing=drawer.others) == []
-    assert drawer.sync.due == float("inf")
+    assert drawer.sync.due < float("inf")
+    assert drawer.draw(1)
 
 
 @pytest.mark.parametrize(("heard", "silence"), [(0, True), (2, True), (3, False), (9, False)])
