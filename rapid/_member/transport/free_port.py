@@ -11,8 +11,8 @@ from logging import WARNING
 from typing import Any
 
 from rapid._base.log import log
-from rapid._member.transport.outbound_stream import tcp_listens
 from rapid._member.transport.resolver import getaddrinfo
+from rapid._member.transport.tcp_check import tcp_listens
 from rapid.errors import BindError
 from rapid.overlay.member import Endpoint
 

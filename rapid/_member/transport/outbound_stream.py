@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
-import socket
 from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Protocol
 
 from rapid._base.grpc_import import grpc
-from rapid._base.system import SLOWEST_REFUSAL
 from rapid._deprecated.wire import FRAME_TOO_LARGE
 from rapid._member.transport.capacity import Openings
 from rapid._member.transport.grpc_options import channel_options
@@ -271,47 +268,6 @@ async def await_greeting(call: Any, seconds: float) -> tuple[Any, ...]:
         # without a connection gRPC returns empty metadata first, and the status afterwards
         await call.code()
         return ()
-
-
-async def tcp_listens(addresses: Sequence[str], port: int) -> bool:
-    """Whether a process is known to listen at one of the addresses. False when that is not certain.
-
-    Raises ConnectionRefusedError when all addresses refuse the connection, and OSError when no socket can be
-    created. To find out through gRPC would take twice the CPU time.
-    """
-    # simultaneously, because each refusal may be slow
-    trials, refused = [asyncio.create_task(_connects(address, port)) for address in addresses], 0
-    try:
-        with contextlib.suppress(TimeoutError):  # the attempt through gRPC then reports the error
-            for trial in asyncio.as_completed(trials, timeout=SLOWEST_REFUSAL):
-                try:
-                    if await trial:
-                        return True
-                except ConnectionRefusedError:
-                    refused += 1
-    finally:
-        for trial in trials:
-            trial.cancel()
-    if refused == len(addresses):
-        raise ConnectionRefusedError
-    return False
-
-
-async def _connects(address: str, port: int) -> bool:
-    """Whether a plain TCP connection opens.
-
-    Raises ConnectionRefusedError when it is refused, and OSError when no socket can be created.
-    """
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with socket.socket(family, socket.SOCK_STREAM) as trial:
-        trial.setblocking(False)
-        try:
-            await asyncio.get_running_loop().sock_connect(trial, (address, port))
-        except ConnectionRefusedError:
-            raise
-        except OSError:
-            return False
-    return True
 
 
 def _out_of_descriptors(error: OSError | UnicodeError) -> bool:

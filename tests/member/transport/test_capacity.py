@@ -15,7 +15,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid._member.transport import capacity as capacity_module
-from rapid._member.transport import outbound_stream, transport
+from rapid._member.transport import outbound_stream, tcp_check, transport
 from rapid._member.transport.capacity import (
     MAX_INBOUND,
     MAX_OUTBOUND,
@@ -71,7 +71,7 @@ def failed(one: Peer, count: int) -> Any:
 
 @on_library_loop
 async def test_a_stream_fails_when_there_is_no_descriptor_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outbound_stream, "socket", sockets := Sockets(errno.EMFILE))
+    monkeypatch.setattr(tcp_check, "socket", sockets := Sockets(errno.EMFILE))
     with capture_logs() as logs:
         async with peer() as b, peer() as a:
             async with peer() as gone:
@@ -100,7 +100,7 @@ async def test_a_stream_fails_when_there_is_no_descriptor_for_it(monkeypatch: py
 
 @on_library_loop
 async def test_a_stream_fails_where_there_is_no_such_family(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outbound_stream, "socket", Sockets(errno.EAFNOSUPPORT))
+    monkeypatch.setattr(tcp_check, "socket", Sockets(errno.EAFNOSUPPORT))
     async with peer() as a:
         there = Endpoint("::1", 1)
         for count in (1, 2, 3):

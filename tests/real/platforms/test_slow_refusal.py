@@ -33,7 +33,7 @@ def run(*arguments, rules=""):
 def test_the_check_of_a_port_outwaits_the_refusals_of_all_addresses():
     program = """
 import asyncio, time
-from rapid._member.transport.outbound_stream import tcp_listens
+from rapid._member.transport.tcp_check import tcp_listens
 began = time.monotonic()
 try:
     asyncio.run(tcp_listens(["127.0.0.1", "127.0.0.2"], 17401))
