@@ -41,7 +41,10 @@ async def deploy(network, watch):
     await random.choices(list(choices), list(choices.values()))[0](service)
     await service.wait(lambda: any(pod.is_running for pod in service.pods), 10, "no pod has started")
     has_joined = any(pod.joined_at < inf for pod in service.pods)
-    overlaps = not has_joined and any(pod.cluster.status.state != "closed" for pod in old)
+    started_at = min(pod.started_at for pod in service.pods)
+    is_leaving = any(pod.cluster.status.state != "closed" for pod in old)
+    has_left_since = any(one.event == "left" and one.time > started_at for one in network.events)
+    overlaps = not has_joined and (is_leaving or has_left_since)
     await service.settle()
     return overlaps and service.pods[0].cluster.view.cluster_id != before
 

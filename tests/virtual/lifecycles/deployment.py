@@ -27,6 +27,7 @@ class Pod:
     cluster: rapid.Cluster | None = None
     program: asyncio.Task | None = None
     kubelet: asyncio.Task | None = None
+    started_at: float = inf
     joined_at: float = inf
     is_deleted: bool = False
     is_cut_off: bool = False
@@ -198,6 +199,7 @@ class Deployment:
         seeds = self.create_witness(look_up, pod) if self.has_witness else look_up
         pod.cluster = cluster = rapid.Cluster(pod.address, seeds=seeds, cluster_name="shop")
         cluster.subscribe(pod.changes.append)
+        pod.started_at = self.network.now
         async with cluster:
             pod.joined_at = self.network.now
             async with rapid.shards(cluster, SHARDS, work):
