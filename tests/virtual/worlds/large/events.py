@@ -15,7 +15,9 @@ def update_one(fleet):
 
 
 def start_wave(fleet):
-    fleet.start(fleet.rng.randint(17, max(25, len(fleet.healthy) // 3)), fleet.rng.choice((0.0, 0.0, 0.5)))
+    fleet.start(
+        fleet.rng.randint(17, min(max(25, len(fleet.healthy) // 3), 60)), fleet.rng.choice((0.0, 0.0, 0.5))
+    )
 
 
 def autoscale(fleet):

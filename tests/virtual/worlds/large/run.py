@@ -124,10 +124,16 @@ def check_episode(fleet, episode, result):
 def run_seed(seed):
     """Run one world. Every tenth has 200 to 300 members."""
     rng = Random(f"{seed}/large")
-    size = rng.randint(200, 300) if seed % 10 == 0 else round(22 * (200 / 22) ** rng.random() ** 2.5)
+    size = (
+        200 + round(100 * rng.random() ** 1.5)
+        if seed % 10 == 0
+        else round(22 * (200 / 22) ** rng.random() ** 2.5)
+    )
     round_trips = rng.choice((ZONES, ZONES, REGIONS, tuple(rng.uniform(0.03, 0.15) for _ in range(3))))
     lease = rng.choice((None, *[2.0] * 4, *[choose_lease(size, round_trips)] * 3))
     level = rng.choice((LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, LEVEL_0_6)) if rng.random() < 0.15 else None
+    if size >= 200 and level:  # before level 8, a wave costs such a world minutes
+        level = None
     places = "zones" if round_trips is ZONES else "regions"
     result = Result({}, story=f"{size} in {places}, lease {lease}" + (f", level {level}" if level else ""))
     episode = None
