@@ -228,8 +228,6 @@ class Delays:
 
     def _probe_lag(self, now: float) -> float:
         """Return the lag for probes, for which the lateness of answers lasts until the next answers."""
-        if not (self._worst or self._lateness):  # each probe asks several times
-            return 0.0
         return max(self._recent_lag(now), min(self._lateness, self._limit))
 
     def _expected_lag(self, now: float) -> float:

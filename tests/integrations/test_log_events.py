@@ -35,7 +35,7 @@ def test_nobody_makes_a_logger_but_the_one() -> None:
         file.relative_to(PACKAGE).as_posix(): made.findall(file.read_text(encoding="utf-8"))
         for file in PACKAGE.rglob("*.py")
     }
-    assert {name: made for name, made in found.items() if made} == {"log.py": ['"rapid"']}
+    assert {name: made for name, made in found.items() if made} == {"_base/log.py": ['"rapid"']}
 
 
 def test_the_scan_finds_what_it_is_to_find(tmp_path: Path) -> None:

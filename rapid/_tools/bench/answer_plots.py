@@ -124,5 +124,5 @@ def _finish(figure: Figure, panel: Axes, section: Section, legend: Mapping[str, 
     panel.grid(axis="y", color="0.9")
     panel.spines[["top", "right"]].set_visible(False)
     labels = [fill(label, _LETTERS - 6) for label in legend]
-    figure.set_size_inches(_WIDTH, _HEIGHT + _LINE * sum(1 + label.count("\n") for label in labels))
+    figure.set_size_inches(_WIDTH, _HEIGHT + _LINE * sum(len(label.splitlines()) for label in labels))
     figure.legend(legend.values(), labels, loc="outside lower center", fontsize=_FONT, frameon=False)

@@ -261,8 +261,10 @@ class Convergecast:
             self._ends_at = now + self._timeout / 2  # another voter may become the root
         elif self._stall < self._timeout:
             self._flood("lease", now)
+        elif is_root and self._proposed is None:
+            self._flood("missing_reports", now)
         elif is_root:
-            self._flood("missing_reports" if self._proposed is None else "missing_votes", now)
+            self._flood("missing_votes", now)
         else:
             self._flood("silent_root", now)
         return not self.is_active
