@@ -14,7 +14,7 @@ from rapid.integrations.metrics import ALERTED, METRICS, label_of
 def sections() -> Iterator[str]:
     """Yield the paragraphs of the page."""
     yield "# Metrics, counters and log events"
-    yield "[Operating](../operations/monitoring.md#monitor-a-cluster) shows how to export them and what to alert on."
+    yield "[Monitoring](../operations/monitoring.md) shows how to export them and what to alert on."
     yield "## Metrics"
     attributes = dict.fromkeys(f"`{name}`" for metric in METRICS for name in metric.attributes)
     yield f"In OpenTelemetry, the labels are the attributes {', '.join(attributes)}."
