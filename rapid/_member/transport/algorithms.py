@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from itertools import pairwise
 
 from rapid._member.transport.der import Certificate, children, read_certificate, split
@@ -49,11 +49,13 @@ _DIGITAL_SIGNATURE = b"\x80"
 """The first bit of a key usage."""
 
 
-def find_unsupported(chain: Sequence[bytes]) -> tuple[str, str] | None:
+def find_unsupported(chain: Sequence[bytes], trusted: Container[bytes]) -> tuple[str, str] | None:
     """Return the field of :class:`rapid.TLS` to blame and the problem, or None when gRPC accepts the chain.
 
     ``chain`` has the certificates in DER, from the member's to the trusted one, as OpenSSL verified them.
+    ``trusted`` has those in the file ``ca``.
     """
+    fields = {one: "ca" if one in trusted else "certificate" for one in chain} | {chain[0]: "certificate"}
     if (key := _key_type(chain[0])) not in MEMBER_KEYS:
         return (
             "certificate",
@@ -61,27 +63,31 @@ def find_unsupported(chain: Sequence[bytes]) -> tuple[str, str] | None:
         )
     for certificate, issuer in pairwise(chain):
         if (key := _key_type(issuer)) not in AUTHORITY_KEYS:
-            return "ca" if issuer is chain[-1] else "certificate", (
+            return fields[issuer], (
                 f"has an authority with a kind of key that gRPC does not accept ({key}); use one of"
                 f" {', '.join(AUTHORITY_KEYS)}"
             )
         if not _is_verifiable(certificate):
-            return "certificate", (
-                "has a signature that gRPC cannot verify; sign with SHA-256, SHA-384 or SHA-512, "
-                "and give PSS padding a salt as long as the digest"
+            return fields[certificate], (
+                f"has {'a' if certificate is chain[0] else 'an authority with a'} signature that gRPC cannot"
+                " verify; sign with SHA-256, SHA-384 or SHA-512, and give PSS padding a salt as long as the"
+                " digest"
             )
-    return _find_unsupported_extension([read_certificate(one) for one in chain])
+    return _find_unsupported_extension(
+        [read_certificate(one) for one in chain], [fields[one] for one in chain]
+    )
 
 
-def _find_unsupported_extension(chain: Sequence[Certificate]) -> tuple[str, str] | None:
+def _find_unsupported_extension(
+    chain: Sequence[Certificate], fields: Sequence[str]
+) -> tuple[str, str] | None:
     usage = chain[0].extensions.get(_KEY_USAGE)
     if usage and chain[0].key.hex()[4:].startswith(_CURVE) and usage.content[1:2] < _DIGITAL_SIGNATURE:
         return "certificate", "lacks the key usage digitalSignature, which gRPC requires; issue it with that"
     has_address = False
-    for link in chain:
-        field = "ca" if link is chain[-1] else "certificate"
+    for link, field in zip(chain, fields, strict=True):
         # gRPC does not examine the trusted authority for these
-        for name, title in _NEVER_CRITICAL.items() if field == "certificate" else ():
+        for name, title in _NEVER_CRITICAL.items() if link is not chain[-1] else ():
             if name in link.extensions and link.extensions[name].is_critical:
                 return field, f"has a critical extension that gRPC rejects ({title}); make it non-critical"
         subtrees = (one for kind in children(_content(link, _NAME_CONSTRAINTS)) for one in children(kind))

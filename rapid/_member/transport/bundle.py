@@ -40,6 +40,11 @@ class Bundle:
         return pem
 
     @property
+    def trusted(self) -> set[bytes]:
+        """The certificates of ``ca``, in DER."""
+        return {b64decode(match[1]) for text in self._trusted for match in _PEM.finditer(text)}
+
+    @property
     def changes_at(self) -> float:
         """The next time at which :meth:`drop_outdated` may give another result."""
         copies = (one for named in self._by_name.values() if len(named) > 1 for one in named)

@@ -128,7 +128,7 @@ def _try_handshake(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files, b
     except ssl.SSLError as error:
         raise TLSError("certificate", f"{os.fspath(tls.certificate)}: {error.reason}") from error
     chain = _verified_chain(dialled)
-    if (unsupported := find_unsupported(chain)) is not None:
+    if (unsupported := find_unsupported(chain, bundle.trusted)) is not None:
         field, problem = unsupported
         raise TLSError(field, f"{os.fspath(getattr(tls, field))} {problem}")
     found: Mapping[str, Any] = dialled.getpeercert() or {}

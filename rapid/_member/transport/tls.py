@@ -248,7 +248,12 @@ def load(tls: TLS) -> Material:
     ca, certificate, key = before = _read(tls)
     bundle = Bundle(ca, certificate, time.time())
     used = bundle.drop_outdated(ca), bundle.drop_outdated(certificate), key
-    dns, addresses, *validity = names_in(tls, used)
+    try:
+        dns, addresses, *validity = names_in(tls, used)
+    except TLSError:
+        if used != before:
+            names_in(tls, before)  # the issuer may be a dropped authority, whose dates are then the cause
+        raise
     # OpenSSL takes the chain and the key from their files only, and may have read something else
     if _read(tls) != before:
         raise TLSError("certificate", "the files changed while they were read")

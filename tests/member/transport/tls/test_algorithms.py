@@ -12,7 +12,12 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
 
 import rapid
 from rapid._member.transport import certificates
@@ -105,3 +110,20 @@ async def test_an_authority_works_or_is_refused_by_name(
         a.say(b.me)
         await until(lambda: b.messages or a.failures)
         assert bool(b.messages) == (problem is None)
+
+
+@pytest.mark.parametrize("field", ["ca", "certificate"])
+def test_the_file_with_an_authoritys_unusable_signature_is_named(tmp_path: Path, field: str) -> None:
+    files, plain = write_files(tmp_path, "P-224", False), {"algorithm": SHA256}
+    key = load_pem_private_key(files["key"].read_bytes(), None)
+    root, middle = rsa_key(), curve(ec.SECP256R1)()
+    contents = {
+        "ca": issue("root", root, "root", root, plain),
+        "certificate": issue("member", key, "middle", middle, plain),
+    }
+    contents[field] += issue("middle", middle, "root", root, pss(200))
+    for name, content in contents.items():
+        files[name].write_bytes(content)
+    with pytest.raises(rapid.TLSError, match="an authority with a signature") as raised:
+        rapid.TLS(**files)
+    assert raised.value.field == field

@@ -29,13 +29,14 @@ ON_NAMES = x509.NameConstraints([x509.DNSName("example")], None)
 
 
 def issue(subject, issuer, *extensions, days=30.0, key=None):
-    """Return a certificate of 90 days that ends in so many. Its extensions are critical."""
+    """Return a certificate of 90 days that ends in so many. All but key identifiers are critical."""
     names = [x509.Name.from_rfc4514_string(f"CN={name}") for name in (issuer, subject)]
     end = datetime.now(UTC) + timedelta(days=days)
     builder = x509.CertificateBuilder(*names, KEYS[key or subject].public_key(), x509.random_serial_number())
     builder = builder.not_valid_before(end - timedelta(days=90)).not_valid_after(end)
     for extension in (x509.BasicConstraints(subject != "member", None), *extensions):
-        builder = builder.add_extension(extension, critical=True)
+        is_id = isinstance(extension, x509.SubjectKeyIdentifier | x509.AuthorityKeyIdentifier)
+        builder = builder.add_extension(extension, critical=not is_id)
     return builder.sign(KEYS[key or issuer], hashes.SHA256()).public_bytes(Encoding.PEM)
 
 
@@ -67,6 +68,10 @@ async def connects(tls):
 
 
 BELOW = member(issuer="middle")
+REKEYED = root(x509.SubjectKeyIdentifier(b"old"), days=-1) + root(
+    x509.SubjectKeyIdentifier(b"new"), key="other"
+)
+BY_OLD_KEY = x509.AuthorityKeyIdentifier(b"old", None, None)
 WORKING = {
     "expired copy first": (root(days=-1) + root(), member()),
     "expired copy last": (root() + root(days=-1), member()),
@@ -87,6 +92,8 @@ REFUSED = {
     "critical extension": (root(), member(x509.OCSPNoCheck()), "certificate", "OCSP no check"),
     "expired authority": (root(days=-1), member(), "certificate", "an authority's certificate has expired"),
     "expired root above": (middle() + root(days=-1), BELOW, "certificate", "an authority's certificate has"),
+    "expired beside a namesake": (REKEYED, member(BY_OLD_KEY), "certificate", "certificate has expired"),
+    "constraints in ca": (root() + middle(ON_ADDRESSES), BELOW, "ca", "name constraints"),
     "expired member": (root(), member(days=-1), "certificate", ": certificate has expired"),
 }
 
