@@ -7,8 +7,8 @@ them.
 
 A provider that raises or takes too long does not stop the member: the last good answer stays in use. The
 limit is five ``settings.join_attempt_timeout``, and the same again for resolving names; :func:`command` has
-its own, and :func:`witness` allows up to two sevenths of a long ``wait``. Except for a witness, a name that
-resolves later is used at the next attempt. The failure is logged once and counted in ``stats`` as
+its own, and :func:`witness` allows up to two sevenths of a long ``wait``. Except for a witness, a name
+server's later answer is used at the next attempt. The failure is logged once and counted in ``stats`` as
 ``seed_lookups_failed``. A member whose provider returns no seeds waits for some.
 """
 
@@ -28,8 +28,8 @@ from rapid._member.parsing import decode, parse_address_lines
 from rapid._member.runtime.seeds import (
     CurrentProvider,
     Directory,
-    ResolvingProvider,
     SeedProvider,
+    SrvProvider,
     TimedProvider,
     as_seeds,
     static,
@@ -72,10 +72,10 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
     Args:
         name: The name of the service, such as ``_rapid._tcp.example.org``. Without a dot at its end it is
             also tried in the search domains of this machine.
-        resolver: A resolver of dnspython, for instance for a DNS server of your own. A member then takes the
-            addresses of the targets from the answer, or else from this resolver, or else from the system,
-            unless you call this provider from another one. By default each look-up follows the configuration
-            that the machine has at the time.
+        resolver: A resolver of dnspython, for instance for a DNS server of your own. It must answer within
+            its ``lifetime``. If the system cannot resolve a target, a member takes its addresses from the
+            answer or from this resolver, unless you call this provider from another one. By default each
+            look-up follows the configuration that the machine has at the time.
 
     Raises:
         SettingsError: dnspython is not installed, or the name is not valid in the DNS.
@@ -99,14 +99,14 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
         ) from error
     if resolver is not None:
         records = SrvRecords(wanted, resolver)
-        return ResolvingProvider(records.list_targets, records.getaddrinfo)
+        return SrvProvider(records.list_targets, records.getaddrinfo)
 
     async def provide() -> list[Endpoint]:
         configured = Resolver()
         configured.lifetime = _QUERY_LIFETIME
         return await SrvRecords(wanted, configured).list_targets()
 
-    return provide
+    return SrvProvider(provide)
 
 
 def kubernetes(

@@ -152,7 +152,7 @@ class Settings:
     seed_probe_interval: float = 5.0
     """Seconds between two lookups of the seeds' addresses by a member. While a seed is missing or a member
     offers exclusive work, some members look them up every one or two ``probe_interval`` instead. Without
-    such work, a name that leads only to members is resolved as rarely as every twelfth time. A member that
+    such work, the members share the look-ups of a name that leads only to members. A member that
     has joined less than four intervals ago still moves to a cluster that outranks its own."""
     leave_timeout: float = 5.0
     """Seconds that a leaving member waits for its singletons to end, and then for the others to agree. A

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import Counter
-from contextlib import suppress
+from contextlib import closing, suppress
 from ipaddress import ip_address
 
 from rapid._base.log import log
@@ -77,7 +77,7 @@ async def _detect_by_seeds(
     provider = seeds.provide if isinstance(seeds, Witnessing) else seeds
     discovery = Discovery(provider, lookup_timeout(settings), Counter(), as_written=True)
     timeout, problem = min(settings.join_timeout, DETECTION_TIMEOUT), "no seed was found"
-    with suppress(TimeoutError):
+    with closing(discovery), suppress(TimeoutError):
         async with asyncio.timeout(timeout):
             while not stopping.is_set():
                 listed = await discovery.addresses(AUTO)

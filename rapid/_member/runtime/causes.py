@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 
+from rapid._member.transport.resolver import DELAYED
 from rapid.overlay.member import Endpoint
 from rapid.views.status import MemberState, MemberStatus
 
@@ -37,6 +38,7 @@ _STATES = {
     MemberState.EVICTED: "this member was evicted, and is joining again",
     MemberState.MERGING: "this member is moving to another cluster",
 }
+_NO_FOUNDER = re.compile(r"; (no seed answers; if none is running|the seeds that answer).*")
 _MISMATCH = re.compile(r"refused: its ([khl]) is \d+, this cluster's is (\d+)")
 
 
@@ -60,6 +62,10 @@ def explain_join(reason: str, seed_errors: Sequence[str]) -> str:
     if "its probes went unanswered" in reason:
         remedy.append("check the advertised address, the firewalls and the MTU, since those probes are large")
         remedy.append("an overloaded machine has the same effect")
+    # the node advises to start silent seeds, but one whose name is still being resolved was never asked
+    unasked = {error.partition(DELAYED)[0].removesuffix(": ") for error in seed_errors if DELAYED in error}
+    if (advice := _NO_FOUNDER.search(reason)) and not unasked.isdisjoint(re.split(r"[ ,]+", advice[0])):
+        reason = reason[: advice.start()]
     return "; ".join([reason, *remedy, *seed_errors])
 
 

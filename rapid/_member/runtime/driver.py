@@ -16,7 +16,7 @@ from rapid._member.runtime.inbox import Inbox, Received
 from rapid._member.runtime.options import Options
 from rapid._member.runtime.own_host import Listener
 from rapid._member.runtime.own_ports import bind_port
-from rapid._member.runtime.seeds import Directory, Discovery, Reuse, lookup_timeout
+from rapid._member.runtime.seeds import Directory, Discovery, Reuse, choose_reuse_time, lookup_timeout
 from rapid._member.runtime.services.clock import clock
 from rapid._member.runtime.services.environment import Environment, environment
 from rapid._member.runtime.stall_watch import StallWatch
@@ -45,6 +45,7 @@ from rapid.protocol.outputs import (
     Save,
     Send,
 )
+from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.protocol.recovery.witness import Details
 
 if TYPE_CHECKING:
@@ -56,8 +57,6 @@ if TYPE_CHECKING:
 TIMER_RESOLUTION = 0.0002
 """Seconds by which a deadline must move to set the timer again. It is converted between two clocks, so the
 same deadline gives a slightly different time after each input."""
-REUSE = 12
-"""The longest time for which an idle member reuses a name's addresses, in ``seed_probe_interval``."""
 RANDOM_PORT = "a voter has a random port: when most voters are killed, their successors cannot join"
 RANDOM_PORT_REMEDY = "give it a fixed port, votes=False, or seeds=rapid.discovery.directory(...)"
 
@@ -117,7 +116,8 @@ class Driver:
         self._error: BaseException | None = None
         self._core: Node | None = None
         self._installed: Configuration | None = None
-        self._joined_at = 0.0
+        self._settles_at = 0.0
+        self._reuse_random = random.Random()
         self._checks: HealthChecks | None = None
         if options.health_check is not None:
             from rapid._member.runtime.health_checks import HealthChecks
@@ -308,7 +308,7 @@ class Driver:
         try:
             me = await bind_port(transport, listen)
             if self._discovery is not None:
-                transport.resolver.look_up = self._discovery.look_up
+                transport.resolver.look_up = self._discovery.look_up_peer
                 self._discovery.listener = await Listener.locate(me)
             if advertise == AUTO:
                 seeds = options.seeds if self._registration is None else None  # those are on this host
@@ -316,6 +316,7 @@ class Driver:
             elif advertise is not None:
                 me = Endpoint(advertise.host, advertise.port or me.port)
             self._known_as = me
+            self._reuse_random.seed(str(me))  # differs among members, and repeats in virtual time
             if options.state is not None:
                 from rapid._member.runtime.state_file import StateFile
 
@@ -456,10 +457,10 @@ class Driver:
         core, view = self._core, self._installed
         if core is None or view is None or core.epoch is None or core.epoch.quorum_lost:
             return None
-        if self._uses_lease or any(view.summarise(_any_offers)):
+        # clusters that were founded together merge only until their members have settled
+        if self._uses_lease or any(view.summarise(_any_offers)) or clock() < self._settles_at:
             return None
-        # clusters that were founded together merge only while they are young
-        seconds = min((clock() - self._joined_at) / 4, REUSE * self._options.settings.seed_probe_interval)
+        seconds = choose_reuse_time(self._options.settings, view.size, self._reuse_random)
         return Reuse(seconds, lambda address: self.transport.aliases.find_responder(address) in view)
 
     def _turn(self, step: Callable[[Node, float], None]) -> None:
@@ -517,7 +518,7 @@ class Driver:
 
     def _on_installed(self, event: Installed) -> None:
         if self._installed is None or self._installed.cluster_id != event.configuration.cluster_id:
-            self._joined_at = clock()
+            self._settles_at = clock() + SETTLING_TIME * self._options.settings.seed_probe_interval
         self._installed = event.configuration
         self.transport.release_seeds()
         if self._proofs is not None:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Iterable
 from functools import partial
 
 from rapid._member.parsing import normalize_address
 from rapid._member.runtime.seeds import resolve
-from rapid._member.transport.resolver import LookUp, explain_delay, explained, is_address
+from rapid._member.transport.resolver import DENIALS, LookUp, explain_delay, explained, is_address
 from rapid.overlay.member import Endpoint
-
-_DENIALS = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 
 
 class ListedNames:
@@ -84,7 +81,7 @@ class ListedNames:
             self.errors.pop(name, None)
         except (OSError, UnicodeError) as error:  # the latter for a label that is empty or too long
             self.errors[name] = explained(error)
-            if isinstance(error, OSError) and error.errno not in _DENIALS:
+            if isinstance(error, OSError) and error.errno not in DENIALS:
                 self._failing.add(name)
                 return []
         self._failing.discard(name)

@@ -7,9 +7,10 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from ipaddress import ip_address
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from rapid._base.concurrency.calling import attempt, attempt_apart
 from rapid._base.log import log
@@ -21,10 +22,13 @@ from rapid._member.transport import resolver
 from rapid._member.transport.resolver import ABOUT_NAME, LookUp, explain_delay, explained, is_address
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint, as_endpoint
+from rapid.protocol.recovery.rivals import SETTLING_TIME
+from rapid.protocol.recovery.search import SCOUTS
 from rapid.settings import Settings
 
 if TYPE_CHECKING:
     from pathlib import Path
+    from random import Random
 
     from rapid._member.runtime.directory import Registration
 
@@ -36,6 +40,10 @@ objects of another event loop."""
 PROVIDER = "the seed provider"
 FAILED = "seed_lookups_failed"
 LOOPBACK_ONLY = "other hosts cannot reach this member"
+LOOKUP_ATTEMPTS = 5
+"""How long a look-up may take, in ``join_attempt_timeout``."""
+LOOKOUTS = 4
+"""How many members of an idle cluster renew an old answer in each round of the search, on average."""
 
 
 @dataclass(frozen=True)
@@ -69,11 +77,11 @@ class CurrentProvider:
 
 
 @dataclass(frozen=True)
-class ResolvingProvider:
-    """A provider that resolves the names of its seeds itself."""
+class SrvProvider:
+    """A provider that asks a name server, whose late answers are used. It may resolve its seeds itself."""
 
     provide: SeedProvider
-    look_up: LookUp
+    look_up: LookUp | None = None
 
     async def __call__(self) -> Iterable[str | Endpoint]:
         return await self.provide()
@@ -118,7 +126,17 @@ class Directory:
 
 def lookup_timeout(settings: Settings) -> float:
     """Return the seconds that a provider may take, and the resolution of a name after it."""
-    return 5 * settings.join_attempt_timeout
+    return LOOKUP_ATTEMPTS * settings.join_attempt_timeout
+
+
+def choose_reuse_time(settings: Settings, size: int, random: Random) -> float:
+    """Return the seconds for which an idle member may reuse a name's addresses in this round of the search.
+
+    If the name moves to a new cluster, one member must notice before that cluster settles. The members draw
+    lots for this, because fixed ones may have other seeds, and in a large cluster each searches too rarely.
+    """
+    is_lookout = random.random() * min(size, SCOUTS) < LOOKOUTS
+    return SETTLING_TIME / 2 * settings.seed_probe_interval if is_lookout else inf
 
 
 def is_lookup_error(error: str) -> bool:
@@ -165,7 +183,7 @@ class Discovery:
         self.listener: Listener | None = None
         self.loopback_problem: str | None = None
         """Why the seeds on other hosts cannot reach this member, if it listens only on loopback."""
-        self.look_up = provider.look_up if isinstance(provider, ResolvingProvider) else None
+        self.look_up = provider.look_up if isinstance(provider, SrvProvider) else None
         """The replacement for the system's resolver, if the provider has one."""
         self._provider = provider
         self._timeout = timeout
@@ -177,7 +195,14 @@ class Discovery:
         self._resolved_at: dict[Endpoint, float] = {}
         self._late: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
         """The look-ups that have outlasted their timeout, until their result is used."""
+        self._uses_late_records = isinstance(provider, SrvProvider)
+        self._querying: asyncio.Future[Iterable[str | Endpoint]] | None = None
+        """The query for SRV records, until its result is used."""
         self._errors: dict[str, str] = {}
+        self._dialling: dict[str, float] = {}
+        """Since when a connection waits for each seed's name, if those are left to the transport."""
+        self._dial_errors: dict[str, str] = {}
+        """What was last logged about these names."""
 
     async def addresses(self, me: Endpoint, reuse: Reuse | None = None) -> list[Endpoint]:
         """Return the addresses of the seeds, in an order that is the same on all members.
@@ -193,44 +218,79 @@ class Discovery:
         self._late = {seed: late for seed, late in self._late.items() if seed in self._seeds}
         current = {PROVIDER, *map(str, self._seeds)}
         self._errors = {what: why for what, why in self._errors.items() if what in current}
+        self._dial_errors = {what: why for what, why in self._dial_errors.items() if what in current}
         addresses = list(dict.fromkeys(address for group in found for address in group))
         if self.listener is not None and self.listener.is_loopback and self.loopback_problem is None:
             self._check_loopback(self.listener, me)
         return addresses
 
+    async def look_up_peer(self, host: str, port: int) -> list[tuple[Any, ...]]:
+        """Resolve a name for a connection. Report a seed's problems, unless :meth:`addresses` finds them."""
+        look_up = self.look_up or resolver.getaddrinfo
+        seed = next((str(seed) for seed in self._seeds if seed.host == host), None)
+        if seed is None or not self._leaves_to_transport(host):
+            return await look_up(host, port)
+        report = partial(self._report, seed, errors=self._dial_errors)
+        timer = asyncio.get_running_loop().call_later(self._timeout, report, explain_delay(self._timeout))
+        began = self._dialling[seed] = clock()
+        try:
+            found = await look_up(host, port)
+        except (OSError, UnicodeError) as error:
+            if clock() < began + self._timeout:  # otherwise the two reasons would be logged in turn
+                report(explained(error))
+            raise
+        finally:
+            timer.cancel()
+            del self._dialling[seed]
+        if clock() < began + self._timeout:
+            self._dial_errors.pop(seed, None)
+        return found
+
     def seed_errors(self) -> dict[str, str]:
         """Return the reason for each look-up that currently fails, and why no seed reaches this member."""
-        return self._errors | ({"this member": self.loopback_problem} if self.loopback_problem else {})
+        patience = self._timeout / LOOKUP_ATTEMPTS  # after one attempt, the node regards the seed as silent
+        slow = {
+            seed: explain_delay(patience) for seed, at in self._dialling.items() if clock() > at + patience
+        }
+        return slow | self._errors | ({"this member": self.loopback_problem} if self.loopback_problem else {})
 
     def close(self) -> None:
         """Cancel all look-ups. A thread that resolves a name ends by itself."""
-        for resolving in self._resolving.values():
-            resolving.cancel()
+        for running in filter(None, (self._querying, *self._resolving.values())):
+            running.cancel()
 
     async def _ask(self) -> Sequence[Endpoint]:
         timeout = None if isinstance(self._provider, TimedProvider) else self._timeout
-        limit = asyncio.timeout(timeout)
+        limit, is_late = asyncio.timeout(timeout), self._querying is not None
 
         async def ask() -> Sequence[Endpoint]:
             async with limit:
-                return as_seeds(await self._provider())
+                return as_seeds(await (self._query() if self._uses_late_records else self._provider()))
 
         seeds, error = await (attempt if isinstance(self._provider, _StaticProvider) else attempt_apart)(ask)
         if error is not None:
             late = f"no answer within {self._timeout:g} s" if limit.expired() else None
             self._report(PROVIDER, late or f"{type(error).__name__}: {error}")
             return self._seeds
-        if seeds:
-            self._errors.pop(PROVIDER, None)
-        else:
+        if not seeds:
             self._report(PROVIDER, "it returned no seeds")
+        elif not is_late:  # otherwise each slow query would be logged anew
+            self._errors.pop(PROVIDER, None)
         return tuple(seeds)
 
+    async def _query(self) -> Iterable[str | Endpoint]:
+        """Call the provider, unless a call that has outlasted its timeout still succeeds."""
+        while True:
+            late = self._querying
+            querying = self._querying = late or asyncio.ensure_future(self._provider())
+            querying.add_done_callback(lambda done: done.cancelled() or done.exception())  # nobody may wait
+            await asyncio.wait([querying])  # a timeout does not cancel the task
+            self._querying = None
+            if late is None or querying.exception() is None:
+                return querying.result()
+
     async def _resolve(self, seed: Endpoint, me: Endpoint, reuse: Reuse | None) -> list[Endpoint]:
-        listener = self.listener
-        if seed == me or is_address(seed.host):
-            return [seed]
-        if self._as_written and not (listener and (listener.is_loopback or is_own_name(seed.host))):
+        if seed == me or is_address(seed.host) or self._leaves_to_transport(seed.host):
             return [seed]
         is_recent = (
             reuse and seed not in self._late and clock() < self._resolved_at.get(seed, -inf) + reuse.seconds
@@ -238,6 +298,10 @@ class Discovery:
         if not (reuse and is_recent and all(map(reuse.is_member, self._recall(seed, me)))):
             await self._look_up_name(seed, me)
         return self._recall(seed, me)
+
+    def _leaves_to_transport(self, name: str) -> bool:
+        listener = self.listener
+        return self._as_written and not (listener and (listener.is_loopback or is_own_name(name)))
 
     def _recall(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
         """Return the seeds behind a name, by its last good answer."""
@@ -289,9 +353,10 @@ class Discovery:
         if not done.cancelled():
             done.exception()  # retrieved, because nobody may be waiting for it
 
-    def _report(self, what: str, why: str) -> None:
+    def _report(self, what: str, why: str, errors: dict[str, str] | None = None) -> None:
         self._stats[FAILED] += 1
-        before, self._errors[what] = self._errors.get(what), why
+        errors = self._errors if errors is None else errors
+        before, errors[what] = errors.get(what), why
         # only the kind of error is compared: its details, such as a duration, may vary
         if before is None or before.partition(":")[0] != why.partition(":")[0]:
             log.warning("seeds cannot be looked up", seed=what, reason=why)

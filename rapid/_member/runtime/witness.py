@@ -107,6 +107,7 @@ class WitnessedDiscovery(Discovery):
     def __init__(self, witness: Witnessing, wait: float, timeout: float, stats: Counter[str]) -> None:
         self._platform = find_platform(witness)
         super().__init__(witness.provide if self._platform is None else self._describe, timeout, stats)
+        self._uses_late_records = False  # an old answer is no evidence
         self._shortest_timeout = timeout
         self._lapses_at = -inf
         # unlike a provider, a name cannot be asked again while its look-up hangs

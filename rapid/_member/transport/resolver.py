@@ -27,10 +27,14 @@ THREADS = 32
 """The most names that a resolver looks up at the same time. A lookup may hang for half a minute, and cannot
 be cancelled."""
 
+DENIALS = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
+"""The errors for a name that does not exist."""
+
 LOOKUPS_DELAYED = "name_lookups_delayed"
 LOOKUPS = "name_lookups"
 ABOUT_NAME = "its name "
 """The beginning of each reason for a failed lookup."""
+DELAYED = f"{ABOUT_NAME}was not resolved within"
 
 LookUp = Callable[[str, int], Awaitable[list[tuple[Any, ...]]]]
 """A replacement for :func:`getaddrinfo`."""
@@ -123,7 +127,7 @@ def explained(error: OSError | UnicodeError) -> str:
 
 def explain_delay(seconds: float) -> str:
     """Explain to people that a lookup takes too long."""
-    return f"{ABOUT_NAME}was not resolved within {round(seconds, 2):g} s"
+    return f"{DELAYED} {round(seconds, 2):g} s"
 
 
 def target(addresses: Sequence[str], port: int) -> str:

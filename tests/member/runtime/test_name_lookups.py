@@ -3,11 +3,13 @@
 import asyncio
 from collections import Counter
 from contextlib import AsyncExitStack
+from random import Random
 
 import pytest
 
 import rapid
 from rapid import Endpoint, discovery
+from rapid._member.runtime import seeds as seeds_module
 from rapid._member.runtime.listed_names import ListedNames
 from rapid._member.transport import resolver
 from rapid.testing import virtual
@@ -99,7 +101,7 @@ async def count_lookups(zone, seconds):
 async def test_only_exclusive_work_or_a_missing_seed_needs_frequent_lookups(network, zone):
     members = await start_three(network, zone)
     await asyncio.sleep(240)
-    assert await count_lookups(zone, 120) <= 3 * 2
+    assert await count_lookups(zone, 120) <= 3 * 120 / 10
     async with rapid.shards(members[0], 1, work):
         assert await count_lookups(zone, 1) >= 3, "each member looks before the first lease"
         assert await count_lookups(zone, 20) >= 3 * 10
@@ -115,17 +117,33 @@ async def test_a_seed_that_answers_as_a_member_under_another_address_is_no_missi
     await network.add(address)
     await network.add(seeds=zone.list("shop.test", [alias]))
     await asyncio.sleep(240)
-    assert await count_lookups(zone, 120) <= 2
+    assert await count_lookups(zone, 120) <= 120 / 10
 
 
+@pytest.mark.parametrize(("fixed", "named"), [(0, 3), (3, 1), (3, 4)])
 @virtual
-async def test_an_idle_cluster_finds_a_new_address_of_its_name(network, zone):
-    members = await start_three(network, zone)
-    await asyncio.sleep(300)
-    other = await network.add()
-    zone.hosts["shop.test"].append(other.endpoint.host)
-    await asyncio.sleep(68)
-    assert all(member.stats["seeds_probed"] for member in members) or other.view.size == 4
+async def test_an_idle_cluster_absorbs_one_founded_at_a_new_address_of_its_name(network, zone, fixed, named):
+    """The first members may have other seeds."""
+    first = (await network.start(fixed))[0].endpoint if fixed else None
+    seeds = zone.list("shop.test", [address := str(first or network.address())])
+    old = [await network.add(None if fixed or number else address, seeds=seeds) for number in range(named)]
+    await asyncio.sleep(90)
+    for _ in range(2):
+        size = old[0].view.size
+        assert await count_lookups(zone, 70) < 70 * 0.7
+        zone.list("shop.test", [address := network.address()])
+        new = [await network.add(address, seeds=seeds), await network.add(seeds=seeds)]
+        await asyncio.sleep(25)
+        assert [member.view.size for member in new] == [size + 2] * 2
+
+
+@pytest.mark.parametrize("size", [1, 5, 20, 1000])
+def test_the_lookouts_are_few_at_any_size(size):
+    """A cluster searches as often as 20 members, at most."""
+    random, rounds = Random(1), 2000
+    times = [seeds_module.choose_reuse_time(rapid.Settings(), size, random) for _ in range(rounds)]
+    assert min(times) + 1.5 * 5 < 20
+    assert times.count(min(times)) / rounds * min(size, 20) == pytest.approx(min(size, 4), rel=0.15)
 
 
 @pytest.mark.parametrize("how", ["in the answer", "by a query", "certificates", "witness"])
@@ -150,7 +168,6 @@ async def test_srv_targets_are_resolved_by_the_given_server(names, tmp_path, how
             stack.push_async_callback(member.close)
             await member.start()
         await member.wait_for(2, timeout=30)
-        assert not names.asked
         assert any(kind == "A" for _, kind in server.asked) != server.adds_addresses
 
 

@@ -17,6 +17,7 @@ class NameServer(asyncio.DatagramProtocol):
 
     def __init__(self):
         self.records, self.failing, self.asked = {}, set(), []
+        self.delay, self.dropped = 0.0, set()
         self.adds_addresses = self.is_down = False
         self.resolver = Resolver(configure=False)
 
@@ -36,8 +37,12 @@ class NameServer(asyncio.DatagramProtocol):
                 response.additional += [self._find(*key) for key in self.records if key[1] == "A"]
         elif all(name != question[0] for name, _ in self.records):
             response.set_rcode(dns.rcode.NXDOMAIN)
-        if not self.is_down:
-            self.transport.sendto(response.to_wire(), peer)
+        if not self.is_down and question[1] not in self.dropped:
+            asyncio.get_running_loop().call_later(self.delay, self._send, response.to_wire(), peer)
+
+    def _send(self, data, peer):
+        if not self.transport.is_closing():
+            self.transport.sendto(data, peer)
 
     def _find(self, name, kind):
         return dns.rrset.from_text(name, 0, "IN", kind, *self.records[name, kind])

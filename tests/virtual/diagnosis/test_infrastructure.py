@@ -11,12 +11,14 @@ import socket
 import time
 from contextlib import AsyncExitStack, suppress
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 import rapid
 from rapid import discovery
 from rapid._base.log import log
+from rapid._member.runtime.own_host import Listener
 from rapid._member.runtime.state_file import StateFile
 from rapid._member.transport import certificates, resolver
 from tests.cli import test_status
@@ -73,6 +75,18 @@ def stop_name_server(monkeypatch):
 async def name_server_is_down(scene):
     stop_name_server(scene.monkeypatch)
     return [await wait_outside(scene, seeds=discovery.dns("shop.test", 7400))]
+
+
+async def name_server_is_slow_with_certificates(scene):
+    """The transport resolves these names, and not the discovery."""
+    files = pki.write_files(scene.directory, pki.root(), pki.member())
+    stop_name_server(scene.monkeypatch)
+    # a member that listens only on loopback resolves all its seeds
+    scene.monkeypatch.setattr(Listener, "locate", AsyncMock(side_effect=lambda me: Listener(me, [])))
+    address = await wait_outside(scene, seeds=["node.example:7400"], tls=rapid.TLS(**files))
+    await until(lambda: any(line.startswith("seeds cannot be looked up") for line in scene.lines), within=5)
+    assert not any("start" in line for line in scene.lines)
+    return [address, *(word for field, path in files.items() for word in (f"--tls-{field}", path))]
 
 
 async def name_server_of_a_witness_goes_down(scene):
@@ -175,6 +189,7 @@ asyncio.run(main())
 
 ROWS = {
     name_server_is_down: "name service",
+    name_server_is_slow_with_certificates: "name service",
     name_server_of_a_witness_goes_down: "name service",
     registry_is_down: "provider",
     registry_lacks_the_address_of_a_target: "name service",
