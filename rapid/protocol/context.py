@@ -33,6 +33,7 @@ from rapid.protocol.recovery.gathering import Gathering
 from rapid.protocol.recovery.lineage import Lineage
 from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.protocol.recovery.witness import Witness
+from rapid.settings import Settings
 
 ANY_NODE = NodeId(bytes(NodeId.SIZE))
 """The target of a probe that asks whichever process is at an address."""
@@ -110,8 +111,11 @@ class Context:
     """The context of one node. Its parts read it; only transitions change ``configuration``."""
 
     def __init__(self, me: Endpoint, rng: Random, options: NodeOptions) -> None:
-        self.me, self.rng, self.options = me, rng, options
-        self.settings = settings = options.settings
+        settings = options.settings
+        self.me: Endpoint = me
+        self.rng: Random = rng
+        self.options: NodeOptions = options
+        self.settings: Settings = settings
         self.outbox: Outbox = Outbox(options.cluster_name)
         self.stats: Counter[str] = self.outbox.stats
         self.identity: Identity = Identity(me, rng, options)
