@@ -21,6 +21,5 @@ def on_files(files: Any, config: Any) -> Any:
 
 def on_page_markdown(markdown: str, **_: Any) -> str:
     """Redirect links to the top-level pages."""
-    return re.sub(r"\]\(((?:\.\./)*)\.\./([A-Z]+\.md)", r"](\1\2", markdown).replace(
-        "](README.md", "](index.md"
-    )
+    markdown = re.sub(r"\]\(((?:\.\./)*)\.\./([A-Z]+\.md)", r"](\1\2", markdown)
+    return re.sub(r"\]\(((?:\.\./)*)README\.md", r"](\1index.md", markdown)
