@@ -52,7 +52,7 @@ def with_voter(configuration: Configuration, cut: Cut, doubtful: Container[Endpo
     staying = [member for member in configuration.members if member.endpoint not in gone]
     if staying:
         # avoid updated members, which may have just asked not to vote
-        first = min(staying, key=lambda one: (one.endpoint in updated, one.endpoint in doubtful))
+        first = min(staying, key=lambda one: (one.endpoint in doubtful, one.endpoint in updated))
         updated[first.endpoint] = replace(updated.get(first.endpoint, first), votes=True)
         return Cut.of(cut.removed, cut.joined, updated.values(), cut.writes)
     first = min(cut.joined, key=lambda member: (member.endpoint, member.node_id))

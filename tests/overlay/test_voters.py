@@ -153,6 +153,12 @@ def test_a_member_that_may_have_failed_becomes_the_only_voter_only_without_anoth
     assert len(with_voter(view, cut, {one.endpoint for one in others}).updated) == 1
 
 
+def test_the_last_voter_keeps_its_vote_if_all_others_may_have_failed() -> None:
+    last, other = member(0), member(1, votes=False)
+    cut = Cut.of(updated=[replace(last, votes=False)])
+    assert with_voter(of(last, other), cut, {other.endpoint}).updated == (last,)
+
+
 @given(VIEWS)
 def test_the_voters_are_the_members_that_vote_in_ring_order(members: list[Member]) -> None:
     view = of(*members)
