@@ -224,7 +224,7 @@ check-package: package $(VENV)/.installed-package
 	$(BIN)/python -m venv build/tried
 	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) dist/*.whl
 	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) --no-compile 'rapid-membership[bench]'
-	cd build/tried && bin/python -P ../../tests/release/smoke.py
+	cd build/tried && bin/python -P ../../scripts/release/smoke.py
 	build/tried/bin/python -P scripts/release/installed_bench.py
 
 # the wheel that `make package` has left, and the tests of what an interpreter could do otherwise
@@ -232,7 +232,7 @@ check-package: package $(VENV)/.installed-package
 other-python: $(VENV)/.uv
 	$(UV) venv --quiet --clear --python $(OTHER) build/other
 	$(UV_INSTALL) --python build/other/bin/python --group quick anyio uvloop "$$(echo dist/*.whl)[analysis,cli,tls]"
-	cd build/other && bin/python -P ../../tests/release/smoke.py
+	cd build/other && bin/python -P ../../scripts/release/smoke.py
 	build/other/bin/python -m pytest --quiet $(IN_PARALLEL) $(OTHER_TESTS)
 	rm -rf build/other
 

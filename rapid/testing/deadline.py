@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from rapid.testing.network import Network
+from rapid.settings import Settings
+
+
+class _Network(Protocol):
+    @property
+    def settings(self) -> Settings: ...
+
+    def _find_damping(self) -> float: ...
 
 
 class Deadline:
     """Passes after ``seconds``, and a period of flap damping later if that keeps a member out meanwhile."""
 
-    def __init__(self, network: Network, seconds: float) -> None:
+    def __init__(self, network: _Network, seconds: float) -> None:
         self._network, self._seconds = network, seconds
         self._clock = asyncio.get_running_loop().time
         self._began = self._looked_at = self._clock()

@@ -22,8 +22,8 @@ from rapid._member.transport import resolver
 from rapid._member.transport.resolver import ABOUT_NAME, LookUp, explain_delay, explained, is_address
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint, as_endpoint
+from rapid.protocol.recovery import search
 from rapid.protocol.recovery.rivals import SETTLING_TIME
-from rapid.protocol.recovery.search import SCOUTS
 from rapid.settings import Settings
 
 if TYPE_CHECKING:
@@ -135,7 +135,7 @@ def choose_reuse_time(settings: Settings, size: int, random: Random) -> float:
     If the name moves to a new cluster, one member must notice before that cluster settles. The members draw
     lots for this, because fixed ones may have other seeds, and in a large cluster each searches too rarely.
     """
-    is_lookout = random.random() * min(size, SCOUTS) < LOOKOUTS
+    is_lookout = random.random() * min(size, search.SCOUTS) < LOOKOUTS
     return SETTLING_TIME / 2 * settings.seed_probe_interval if is_lookout else inf
 
 

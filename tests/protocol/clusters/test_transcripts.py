@@ -5,7 +5,7 @@ shows of it. Its docstring says what to look at, and stands at the top of the fi
 meant, write the files anew and read what has changed::
 
     pytest tests/protocol/clusters/test_transcripts.py --rewrite-transcripts
-    git diff tests/protocol/transcripts
+    git diff tests/protocol/clusters/transcripts
 """
 
 from __future__ import annotations
