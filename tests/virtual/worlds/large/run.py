@@ -115,8 +115,11 @@ def check_episode(fleet, episode, result):
     if interrupted and episode.has_one_fault and fleet.lease >= choose_lease(size, fleet.round_trips):
         problem = f"{interrupted} of {len(spare)} healthy owners are interrupted by {episode}"
         result.problems.setdefault("healthy owners keep their leases", problem)
-    if not world.run_until(lambda: fleet.work.neglected() is None, 5 * world.settings.lease):
-        world.violated("liveness", f"after {episode}, {fleet.work.neglected()}")
+    deadline = world.now + 5 * world.settings.lease
+    while problem := fleet.work.neglected():  # too costly to ask after each event
+        if world.now > deadline:
+            world.violated("liveness", f"after {episode}, {problem}")
+        world.run(0.5)
     result.story += f"; {episode}: {took:.1f} s" + (f", {min(spare.values()):.2f} s spare" if spare else "")
     result.counts.update(one.__name__ for one in (episode.event, episode.aimed) if one)
 
