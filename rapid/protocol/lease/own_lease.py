@@ -30,7 +30,7 @@ FORGET = 0.9
 """The factor by which the remembered slowest answer decays with each new one."""
 LONGER_WAY = 1.01
 """The factor by which the remembered fastest answer grows with each new one."""
-REST_PER_DELAY = 3
+REST_PER_DELAY = 10
 """The least time between two renewals, as a multiple of the time that requests keep waiting in a queue.
 Otherwise a slow keeper would never empty it."""
 SHORTEST_REST, LONGEST_REST = 0.12, 0.6

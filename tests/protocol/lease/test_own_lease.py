@@ -163,14 +163,14 @@ def pauses_after(answers, view=LARGER):
 
 
 def test_renewals_slow_down_while_requests_wait_in_a_queue() -> None:
-    pauses = pauses_after([0.0, 0.3, 0.3, 0.5, 0.5, *[0.0] * 10])
+    pauses = pauses_after([0.0, 0.09, 0.09, 0.3, 0.3, *[0.0] * 10])
     assert pauses[2:5] == pytest.approx([0.9, 0.9, LONGEST_REST * T])
     assert max(pauses[1], pauses[-1]) < 0.25 * T
 
 
 def test_among_few_members_slow_answers_are_no_queue() -> None:
     """They come from busy members. A later request would not be answered before the lease ends."""
-    assert max(pauses_after([0.0, 0.3, 0.3, 0.3], VIEW)) < 0.25 * T
+    assert max(pauses_after([0.0, 0.09, 0.09, 0.3, 0.3], VIEW)) < 0.25 * T
 
 
 def test_answers_that_have_waited_together_for_a_paused_keeper_are_no_queue() -> None:
