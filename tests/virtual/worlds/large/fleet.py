@@ -7,6 +7,7 @@ from random import Random
 
 from rapid.protocol.lease.offers import OFFERS, Offer, encode_offers
 from rapid.protocol.outputs import LeaseRenewed
+from rapid.protocol.recovery.embargo import embargo_time
 from rapid.settings import Settings
 from rapid.simulation import Link, Processors, Uniform, World
 from rapid.simulation.random_worlds.checks import EndNotifications, Stability
@@ -41,7 +42,8 @@ class Fleet:
         world.subscribe(self._follow)
         self.start(size)
         world.expect_agreement(60.0)
-        world.run(FIRST_PROBES + self.rng.random())
+        # the first leases follow the embargo, and queue up at a keeper that has no connections yet
+        world.run(max(FIRST_PROBES, embargo_time(settings) + 1.3 * settings.lease) + self.rng.random())
         self._spare.clear()
 
     @property
