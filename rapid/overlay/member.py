@@ -36,10 +36,10 @@ class Endpoint(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
-        """Read ``host:port``, or ``[host]:port`` for an IPv6 address.
+        """Parse ``host:port``, or ``[host]:port`` for an IPv6 address.
 
         Raises:
-            EndpointError: The text has another format.
+            EndpointError: The text is not in this format.
         """
         if "://" in text:
             raise EndpointError(f"invalid address {text!r}: expected HOST:PORT, not a URL")
@@ -65,10 +65,10 @@ class Endpoint(NamedTuple):
 
     @classmethod
     def checked(cls, host: str, port: int) -> Endpoint:
-        """Make an endpoint of a host and a port, and check both.
+        """Validate a host and a port, and return them as an endpoint.
 
         Raises:
-            EndpointError: The host cannot be a name or an address, or the port is out of range.
+            EndpointError: The host is not a valid name or address, or the port is out of range.
         """
         if not _HOST.fullmatch(host) or not host.isprintable():
             raise EndpointError(
@@ -155,10 +155,10 @@ class Identifier(bytes):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read 32 hexadecimal digits, as ``str()`` gives them.
+        """Parse 32 hexadecimal digits, the format that ``str()`` returns.
 
         Raises:
-            ValueError: The text has another format.
+            ValueError: The text is not in this format.
         """
         try:
             raw = bytes.fromhex(text)
@@ -169,7 +169,7 @@ class Identifier(bytes):
         return cls(raw)
 
     def decode(self, encoding: str = "utf-8", errors: str = "strict") -> str:
-        """Return the hex text if ``errors`` is ``"replace"``, as loggers pass it to display any bytes."""
+        """Decode the bytes, or return hex with ``errors="replace"``, which loggers use to display bytes."""
         return self.hex() if errors == "replace" else super().decode(encoding, errors)
 
     def __str__(self) -> str:
@@ -180,9 +180,9 @@ class Identifier(bytes):
 
 
 class NodeId(Identifier):
-    """The identity of one process as a member. A process that is restarted has a new one.
+    """The unique id of a member process. A restarted process gets a new id, unless it has a state file.
 
-    87 bits are random. The others state the protocol level of the process and whether it has a state file,
+    87 bits are random. The others encode the protocol version of the process and whether it has a state file,
     like the version bits of a UUID. Members of all versions pass node ids on unchanged.
     """
 
@@ -204,7 +204,7 @@ class NodeId(Identifier):
 
     @property
     def level(self) -> int:
-        """The highest protocol level that the process speaks; 1 for an id without a level mark."""
+        """The highest protocol version that the process supports; 1 if the id does not encode a version."""
         return self[-1] if self[-len(_LEVEL_MARK) - 1 : -1] == _LEVEL_MARK else 1
 
 
@@ -244,18 +244,18 @@ _NO_METADATA: Mapping[str, str] = Metadata()
 class Member:
     """One process in a cluster, as listed in one view.
 
-    After an update the process is another ``Member`` with the same ``node_id``. So compare node ids to find
-    out whether two are the same process.
+    An update creates a new ``Member`` object with the same ``node_id``. To check whether two objects describe
+    the same process, compare their node ids.
     """
 
     endpoint: Endpoint
-    """The address that the other members reach it by."""
+    """The address at which other members reach this member."""
     node_id: NodeId
-    """The identity of the process: another one at the same address has another node id."""
+    """The unique id of the process, which distinguishes it from other processes at the same address."""
     metadata: Mapping[str, str] = field(default_factory=lambda: _NO_METADATA, hash=False)
     """The member's read-only attributes, ordered by key. An update replaces them in a new view."""
     votes: bool = field(default=True, hash=False)
-    """Whether the member takes part in the agreement on views. Each cluster has at least one voter."""
+    """Whether the member votes on view changes. Each cluster has at least one voter."""
 
     def __post_init__(self) -> None:
         if type(self.metadata) is not Metadata:

@@ -38,22 +38,22 @@ _PICKLED = {
 
 @dataclass(frozen=True, init=False)
 class View:
-    """One agreed version of the list of members.
+    """One version of the membership list, agreed on by the cluster.
 
-    ``(cluster_id, version)`` is unique to a view, and ``version`` grows by one with each change:
-    together they are a fencing token, ``token``. Members that hold the same ``(cluster_id, version)``
-    hold the same ``members``, in the same order. They therefore get the same results from
-    :meth:`leader` and :meth:`ring`, which both skip members that are :attr:`Member.sick`.
+    ``(cluster_id, version)`` identifies a view, and ``version`` increases by one with each change, so the
+    pair serves as a fencing token (:attr:`token`). All members that have the same view see the same
+    ``members``, in the same order. They therefore get the same results from :meth:`leader` and :meth:`ring`.
+    Both methods skip members that fail their self-check (:attr:`Member.sick`).
     """
 
     cluster_id: str
-    """The cluster, in hex. The process that started the cluster has chosen it at random."""
+    """The cluster's id, in hex, chosen at random by the process that started the cluster."""
     version: int
-    """The number of the view within its cluster."""
+    """The sequence number of the view within its cluster."""
     digest: str
     """A hash of the cluster id, the version and the members, in hex."""
     members: tuple[Member, ...]
-    """All members, in the order that is the same everywhere."""
+    """All members. Every member sees them in the same order."""
     # Programs convert views with `asdict`, so the four fields above are all. `replace` still carries these
     # over, because it reads each InitVar from the property of that name.
     if not TYPE_CHECKING:
@@ -91,17 +91,17 @@ class View:
 
     @property
     def offers(self) -> Mapping[Endpoint, tuple[Offer, ...]]:
-        """The contexts of exclusive work that members have entered, each with its ``kind`` and ``name``."""
+        """The exclusive work that each member has registered for. Each entry has a ``kind`` and ``name``."""
         return self._offers
 
     @property
     def follows_offers(self) -> bool:
-        """Whether items go only to members that offer their context. False if a member runs 0.1.0."""
+        """Whether work is assigned only to members that registered for it. False if a member runs 0.1.0."""
         return self._follows_offers
 
     @property
     def agreed_values(self) -> AgreedValues:
-        """The records that the members agree on, such as a schedule's last tick, each with its ``name``.
+        """The cluster's replicated records, such as a schedule's last run. Each record has a ``name``.
 
         Only the library writes them, and their contents may differ between releases.
         """
@@ -109,7 +109,7 @@ class View:
 
     @property
     def level(self) -> int:
-        """The highest protocol level that all members speak."""
+        """The highest protocol version that all members support."""
         return self._level
 
     def __getstate__(self) -> dict[str, object]:
@@ -145,7 +145,7 @@ class View:
 
     @cached_property
     def voters(self) -> tuple[Member, ...]:
-        """The members that agree on the next view, in the order of ``members``."""
+        """The members that vote on the next view, in the order of ``members``."""
         return tuple(member for member in self.members if member.votes)
 
     def __contains__(self, what: object) -> bool:
@@ -175,7 +175,7 @@ class View:
     def since(self, before: View) -> ViewChange:
         """Return all differences from an earlier view as one change, as :meth:`Cluster.watch` does.
 
-        Views do not record why a member was removed, so ``left`` is False for all of them.
+        Views do not record why a member was removed, so ``left`` is False in every removal.
         """
         gone = sorted((member for member in before.members if member not in self), key=lambda m: m.endpoint)
 
@@ -205,16 +205,17 @@ class View:
     ) -> Member | None:
         """Return the leader, which is the same for all members that hold this view.
 
-        The leader stays when others are removed. By default, a member that joins n others becomes the leader
-        with a probability of 1 / (n + 1). Members that hold different views may have different leaders.
+        Removing other members does not change the leader. By default, a member that joins n others becomes
+        the leader with a probability of 1 / (n + 1). Members that hold different views may have different
+        leaders.
 
         Args:
             role: Only members with this ``role`` in their metadata are eligible.
             where: Only members for which this returns True are eligible. It must depend only on the member.
-            name: Each name has a leader of its own, so that several tasks do not all fall to one member.
-            oldest: Whether the eligible member that joined first leads, so that no joiner displaces it. Only
-                members with ``Cluster(announce_age=True)`` are eligible then. ``name`` only decides among
-                members that joined in the same view.
+            name: The name of the election. Use different names to spread tasks over several leaders.
+            oldest: Whether to pick the eligible member that joined first, so that a new member never
+                displaces the leader. If True, only members with ``Cluster(announce_age=True)`` are eligible,
+                and ``name`` only breaks ties between members that joined in the same view.
 
         Returns:
             The leader; None when no member is eligible.
@@ -234,9 +235,9 @@ class View:
         where: placement.Where | None = None,
         identity: str | None = None,
     ) -> placement.HashRing:
-        """Return the ring that assigns keys to members; see :class:`HashRing`.
+        """Return the hash ring that assigns keys to members; see :class:`HashRing`.
 
-        The view caches the ring for each set of arguments. With ``where`` it cannot, so keep the result.
+        The ring is cached for each set of arguments, unless you pass ``where``. In that case, reuse it.
 
         Args:
             replicas: How many members own a key.
@@ -245,22 +246,22 @@ class View:
             role: Only members with this ``role`` in their metadata are in the ring.
             where: Only members for which this returns True are in the ring. It must depend only on the
                 member.
-            identity: The metadata key of a name by which a replica keeps its keys at a new address; None to
-                identify members by their endpoints.
+            identity: The metadata key of a stable member name, which lets a replica keep its keys when its
+                address changes; None to identify members by their endpoints.
         """
         if where is None:
             return self._rings(replicas, weight, zone, role, identity)
         return _ring_of(self.members, replicas, weight, zone, role, identity, where)
 
     def offering(self, kind: str, name: str = "") -> View:
-        """Return this view with only the members that may get items of a context.
+        """Return a copy of this view with only the members that may own the given shards or singleton.
 
-        Where members disagree on an assignment that depends on the whole list of shards, the largest group
-        counts.
+        If the assignment depends on the whole list of shards and the members disagree on it, only the largest
+        group that agrees is included.
 
         Args:
-            kind: ``"shards"``, or ``"singleton"`` for an exclusive one.
-            name: The name of the context.
+            kind: ``"shards"``, or ``"singleton"`` for an exclusive singleton.
+            name: The ``name`` that was passed to :class:`rapid.shards` or :class:`rapid.singleton`.
         """
         if not self.follows_offers:
             return replace(self, members=tuple(member for member in self.members if not is_idle(member)))
@@ -305,28 +306,28 @@ def _ring_of(
 
 @dataclass(frozen=True)
 class ViewChange:
-    """One agreed change, and the view that it led to.
+    """A membership change that the cluster agreed on, and the resulting view.
 
-    A change without joins, removals and updates records a tick of a schedule or a placement plan, or is an
-    epoch reset: the members agreed, after a temporary network failure, that all of them are still present.
-    The first change that a reader is given has all members of its view in ``joined``: applying the changes in
-    order to an empty set always gives the view.
+    The first change that you receive lists all current members in ``joined``, so applying the changes in
+    order to an empty set always gives the view. A change can have no joins, removals or updates. It then
+    records a scheduled run or a placement plan, or confirms after a temporary network failure that all
+    members are still present (an *epoch reset*).
     """
 
     view: View
-    """The view that the change led to."""
+    """The view after the change."""
     joined: tuple[Member, ...]
     """The members that were added."""
     removed: tuple[Removal, ...]
     """The members that were removed, each with its metadata and whether it left on purpose (``left``) or
     failed."""
     updated: tuple[Member, ...] = ()
-    """The members whose metadata, vote or offered work have changed, with their new values. The previous view
-    has the old values."""
+    """The members whose metadata, voting status or registered work has changed, with their new values. The
+    previous view has the old values."""
 
     @property
     def changes_members(self) -> bool:
-        """Whether a member was added or removed. False for updates, offers of work, ticks and plans."""
+        """Whether a member was added or removed, unlike in an update, a scheduled run or a placement plan."""
         return bool(self.joined or self.removed)
 
     def __repr__(self) -> str:
@@ -343,14 +344,14 @@ class ViewChange:
 class ViewGap:
     """Views were skipped, because the reader was too slow or this member missed them.
 
-    ``view.since(last)`` gives what has changed, where ``last`` is the last view known. This also brings the
-    first view after an :class:`Evicted`, and the first one in another cluster.
+    Call ``view.since(last)`` with the last view that you saw to find out what changed. The first view after
+    an eviction (:class:`Evicted`) or a move to another cluster also arrives as a ``ViewGap``.
     """
 
     view: View
     """The newest view."""
     skipped: int
-    """The number of views skipped before ``view``; 0 in another cluster."""
+    """The number of views skipped before ``view``; 0 after a move to another cluster."""
 
     def __repr__(self) -> str:
         return f"ViewGap(version={self.view.version}, {_counted(self.view.size)}, {self.skipped} skipped)"
