@@ -54,85 +54,83 @@ if TYPE_CHECKING:
 
 
 class Cluster(Lifetime):
-    """This process as a member of a cluster: start it, read its views, and leave.
+    """This process's membership in a cluster. Use it to join, read the membership list (view), and leave.
 
     Use it as a context manager, ``async with Cluster(...) as cluster:``, or call :meth:`start` and
-    :meth:`leave`. The process founds a new cluster if it has no seeds, or if it is the first seed and no
+    :meth:`leave`. The process bootstraps a new cluster if it has no seeds, or if it is the first seed and no
     other seed is in a cluster.
 
-    The protocol runs on a thread of its own: an application that blocks its event loop stays a
-    member. Everything here may be used from any event loop, but not across a fork.
+    The protocol runs on a background thread, so the process stays a member even if the application blocks its
+    event loop. You can use a ``Cluster`` from any event loop, but not across a fork.
 
     Args:
-        listen: The address to serve on, as ``host:port``; port 0 picks a free port.
-        seeds: Addresses to join through, ideally the same everywhere, or a function that lists them
-            (see :mod:`rapid.discovery`). Names are resolved at each attempt, and each of their addresses is
-            a seed.
+        listen: The address to listen on, as ``host:port``; port 0 picks a free port.
+        seeds: The addresses to contact in order to join, or a function that returns them (see
+            :mod:`rapid.discovery`). Ideally, all members have the same seeds. Host names are resolved at each
+            attempt, and every resolved address is a seed.
         metadata: Attributes that all members can read, such as this member's role. :meth:`update` changes
             them.
-        votes: Whether this member takes part in the agreement on views. By default all members do. If only a
-            few vote, such as five, any number of the others may fail at once, because the quorum is a
-            majority of the voters. A process without a vote needs seeds.
+        votes: Whether this member votes on view changes. By default all members do. If only a few vote, such
+            as five, any number of the others may fail simultaneously, because the quorum is a majority of the
+            voters. A non-voting member needs seeds.
         settings: Timeouts and limits; :meth:`Settings.lan` by default.
-        advertise: The address that other members reach this one at, where that differs from ``listen``. Its
-            port 0 means the port listened on. ``"auto"`` selects the local address that routes to the seeds;
-            :meth:`bind` raises :class:`BindError` when the seeds could reach no local address.
-        failure_detector: Decides when a member that this one watches is faulty: :class:`WindowedDetector`
-            (the default, as ``settings`` configure it), :class:`ConsecutiveDetector` or
-            :class:`PhiAccrualDetector`, as a class or with arguments; a class of your own with ``record`` and
-            ``faulty``; or a function that makes one of these.
-        health_check: A function that returns whether a :class:`Member` is healthy. A member then
-            counts as healthy when it has answered the protocol's own probe and this has returned True, within
-            ``settings.probe_timeout``. It is awaited on the library's thread and must not block. Give it to
-            all members, also those without a vote: any of them may be an observer.
+        advertise: The address that other members connect to, if it differs from ``listen``. Port 0 means the
+            listening port. ``"auto"`` selects the local address that routes to the seeds; :meth:`bind` raises
+            :class:`BindError` if no local address would be reachable from the seeds.
+        failure_detector: Decides when a monitored member has failed. Pass :class:`WindowedDetector` (the
+            default, configured by ``settings``), :class:`ConsecutiveDetector` or :class:`PhiAccrualDetector`,
+            as a class or an instance. You can also pass your own class with ``record`` and ``faulty``, or a
+            factory function.
+        health_check: A function that returns whether another :class:`Member` is healthy. A probe then
+            succeeds only if the member answers and the function returns True, both within
+            ``settings.probe_timeout``. The function is awaited on the library's thread and must not block.
+            Pass it on all members, including non-voters, because any member may monitor others.
         tls: Certificates for encrypted connections. Members with and without TLS cannot communicate.
-        rejoin: Whether this member joins again after the cluster has removed it (see :class:`Evicted`).
-            If that takes longer than ``settings.rejoin_timeout``, it is closed (see
-            :class:`RejoinFailed`).
-        merge: Whether this member moves to another cluster that outranks its own, once admitted there.
-            By default it does when both have the same ``cluster_name``. Otherwise it moves only while it is
-            alone or has just joined; in all other cases it stays in its cluster, which stops exclusive work,
-            and :class:`OtherClusterFound` reports the other one.
+        rejoin: Whether to rejoin automatically after an eviction (see :class:`Evicted`). If rejoining takes
+            longer than ``settings.rejoin_timeout``, the member is closed (see :class:`RejoinFailed`).
+        merge: Whether to move to a higher-ranking cluster after a split brain, once that cluster admits this
+            member. On by default if both clusters have the same ``cluster_name``. When off, the member moves
+            only if it is alone or has just joined. Otherwise it stays and reports :class:`OtherClusterFound`,
+            and its cluster stops exclusive work such as shards and locks.
         bootstrap_expect: How many processes must see each other before one of the seeds starts a cluster.
             This prevents two clusters when processes start simultaneously. :meth:`start` returns when the
-            view holds that many, or at once in a cluster that was formed earlier.
-        cluster_id: The id of the only cluster to join, in hex. A cluster that an operator has forced as its
-            replacement is accepted too.
-        cluster_name: A name of at most 255 bytes that all members must give. Processes with another name, or
-            none, never become part of the cluster, even when an address or a list of seeds passes from one
-            service to another.
-        state: A file in which this member keeps its cluster, its consensus votes and its updates. A process
-            that starts with the file continues as the same member: its first view is the one that it had, and
-            it is neither ready nor the leader until a majority answers. If it was removed meanwhile, it joins
-            the same cluster again, and :meth:`start` waits for that without ``settings.join_timeout``. A
-            voter with this file never founds another cluster. Changes made with :meth:`update` survive a
-            restart, unless the process starts with other ``metadata`` or ``votes`` than the last one.
+            view has that many members, or immediately in a cluster that was formed earlier.
+        cluster_id: The id of the only cluster to join, in hex. A replacement created with
+            :meth:`force_new_cluster` is accepted too.
+        cluster_name: A name that all members must share, at most 255 bytes long. A process with a different
+            name, or none, can never join, even if another service reuses an address or a seed list.
+        state: The path of a state file, which persists this member's cluster, consensus votes and updates. A
+            process that restarts with the file resumes as the same member, with its last view. It is neither
+            ready nor the leader until a majority answers. If it was removed in the meantime, it rejoins the
+            same cluster, and :meth:`start` waits regardless of ``settings.join_timeout``. A voter with a
+            state file never bootstraps another cluster. Changes made with :meth:`update` survive a restart,
+            unless the ``metadata`` or ``votes`` argument differs from the previous run.
 
-            When its context or program ends, such a member closes without leaving, so the cluster survives a
-            shutdown of all machines. Only :meth:`leave` leaves, and empties the file once the others have
-            agreed.
+            When the ``async with`` block or the program ends, a member with a state file closes without
+                leaving, so the cluster survives a shutdown of all machines. To leave, call :meth:`leave`,
+                which empties the file once the other members have agreed.
 
-            Each member needs a file of its own, on a local disk. The file is valid only for the same address,
-            ``cluster_name`` and ``settings.k``. Never restore an older copy: the member could contradict its
-            earlier votes.
-        leave_at_sigterm: Whether this member leaves at a SIGTERM that the program neither handles nor
-            ignores. The signal then ends the process; see ``settings.exit_timeout``.
-            A call that holds the GIL delays both until it returns; with False, the process
-            ends at once.
+            Each member needs its own file, on a local disk. The file is valid only for the same address,
+                ``cluster_name`` and ``settings.k``. Never restore an older copy: the member could contradict
+                its earlier votes.
+        leave_at_sigterm: Whether to leave the cluster on SIGTERM, unless the program handles or ignores that
+            signal. The process then terminates; see ``settings.exit_timeout``. A call that holds the GIL
+            delays both steps until it returns. If False, the process terminates immediately.
         self_check: A function without arguments that returns whether this process can do its work, or a
-            :class:`SelfCheck` with other timing. While it fails, the member is *sick*: it keeps its vote, but
-            hands off its work and is not ready, and rings and leaders skip it. :meth:`start` runs it first.
-        announce_age: Whether this member tells the others in which view it joined, so that it can lead by
-            ``view.leader(oldest=True)``. That takes one more view change after each of its joins.
+            :class:`SelfCheck` for custom timing. While the check fails, the member is *sick*: it keeps its
+            vote, but hands off its work and is not ready, and hash rings and leader election skip it.
+            :meth:`start` runs the check first.
+        announce_age: Whether to publish the view in which this member joined, which makes it eligible for
+            ``view.leader(oldest=True)``. This costs one extra view change after each join.
         share_gil: Whether the library may shorten the interpreter's switch interval while the application
-            starves its thread of the GIL. It never changes an interval that the application has set. False
-            on one member applies to its whole process.
+            starves the library's thread of the GIL. It never changes an interval that the application has
+            set. Passing False to one member disables this for the whole process.
 
     Raises:
         EndpointError: An address is not valid.
-        MetadataError: The metadata are not str to str, or too large.
-        SettingsError: An option is out of range, or contradicts another one: ``cluster_id`` excludes
-            ``merge`` and a ``bootstrap_expect`` above 1. ``cluster_id``, ``votes=False`` and a
+        MetadataError: The metadata is too large, or is not a mapping of str to str.
+        SettingsError: An option is out of range, or conflicts with another: ``cluster_id`` cannot be combined
+            with ``merge`` or a ``bootstrap_expect`` above 1. ``cluster_id``, ``votes=False`` and a
             ``bootstrap_expect`` above 1 each need seeds.
     """
 
@@ -190,53 +188,53 @@ class Cluster(Lifetime):
         self._watches = WatchCalls(self._feed)
 
     async def bind(self) -> Endpoint:
-        """Listen without joining yet.
+        """Start listening, without joining a cluster yet.
 
-        :meth:`start` does this as well. Call it earlier to learn which free port was chosen, or to shorten
-        :meth:`start`. Until it joins, this process answers that it is in no cluster.
+        :meth:`start` binds automatically. Call this method first to learn which free port was chosen, or to
+        speed up :meth:`start`. Until it joins, the process tells peers that it is not in a cluster.
 
         Returns:
-            The endpoint that the other members will know this one by.
+            The address that this member advertises to the others.
 
         Raises:
-            BindError: The address cannot be listened on. The member is closed then, as it is after a TLSError
-                and when this is cancelled.
-            TLSError: The certificates are not valid any more, or do not name this member.
-            StateFileError: The file of ``state`` cannot be used.
-            StateError: This was called before, or :meth:`start` was.
+            BindError: The member cannot listen on the address, and is closed. A TLSError or a cancellation
+                closes it too.
+            TLSError: The certificates are no longer valid, or do not name this member.
+            StateFileError: The ``state`` file cannot be used.
+            StateError: :meth:`bind` or :meth:`start` was already called.
         """
         return await super().bind()
 
     async def start(self) -> View:
         """Join the cluster, or start a new one.
 
-        When this fails or is cancelled, the member is closed. If the others had let it in, it leaves first,
-        within ``settings.exit_timeout``, or stays a member with ``state``.
+        If this call fails or is cancelled, the member is closed. A member that was already admitted leaves
+        first, within ``settings.exit_timeout``, unless it has a ``state`` file.
 
         Returns:
             The first view that this member is in, with at least ``bootstrap_expect`` members.
 
         Raises:
-            BindError: The address cannot be listened on.
-            TLSError: The certificates are not valid any more, or do not name this member.
-            StateFileError: The file of ``state`` cannot be used.
-            JoinError: No cluster admitted this member within ``settings.join_timeout`` of the first look-up
-                of the seeds, or fewer than ``bootstrap_expect`` members were in it soon after.
-            StateError: This was called before, or the process cannot start the threads that it needs.
+            BindError: The member cannot listen on the address.
+            TLSError: The certificates are no longer valid, or do not name this member.
+            StateFileError: The ``state`` file cannot be used.
+            JoinError: No cluster admitted this member within ``settings.join_timeout`` of the first seed
+                lookup, or the cluster did not reach ``bootstrap_expect`` members soon afterwards.
+            StateError: This method was already called, or the process cannot start the threads that it needs.
         """
         return await super().start()
 
     async def leave(self) -> None:
         """Leave the cluster and close. Return when the others have agreed on a view without this member.
 
-        A member with ``state`` leaves only with this call, which empties its file once the others have
-        agreed. After a :class:`LeaveTimeout`, start it again and repeat the call.
+        A member with a ``state`` file leaves only through this call, which empties the file once the others
+        have agreed. After a :class:`LeaveTimeout`, restart that member and retry.
 
-        The member first hands off its exclusive work, which gets its ``handoff_timeout`` in full, and ends
-        its singletons; so their functions must not call this. ``settings.leave_timeout`` limits each wait for
-        the other members. Unless you have set it, a voter that the others need stays up to four times as
-        long: 20 s, or 80 s with ``Settings.wan()``. A cancellation ends the hand-off, and leaves at most half
-        of ``settings.exit_timeout`` for the agreement.
+        The member first hands off its exclusive work, allowing the full ``handoff_timeout``, and stops its
+        singletons. Do not call this method from inside that work. ``settings.leave_timeout`` limits each wait
+        for the other members. If you have not set it, a member whose vote is still needed stays up to four
+        times as long: 20 s, or 80 s with ``Settings.wan()``. Cancelling the call aborts the hand-off; the
+        member then waits at most half of ``settings.exit_timeout`` for the others to agree.
 
         A member that was never started, could not join or is already closed has no cluster to leave, so this
         call just closes it. Idempotent.
@@ -249,7 +247,7 @@ class Cluster(Lifetime):
         await super().leave()
 
     async def close(self) -> None:
-        """Stop at once without notifying the others, which detect a failure. Idempotent."""
+        """Stop immediately, without notifying the other members, which see a failure. Idempotent."""
         await super().close()
         await self._watches.finish()
 
@@ -262,28 +260,29 @@ class Cluster(Lifetime):
     ) -> View:
         """Change this member's metadata, or whether it votes.
 
-        The members agree on it as they do on a join, so that all of them see it in the same view, with the
-        leaders and rings that follow from it. Use it for rarely changing attributes, such as a role, a zone,
-        a weight or that the member is draining. Do not use it for load figures: each update is a view change.
+        The cluster agrees on an update as it does on a join, so all members see it in the same view and
+        compute the same leaders and hash rings. Use it for rarely changing attributes, such as a role, a
+        zone, a weight or a draining flag. Do not use it for load metrics: each update is a view change.
 
         While the quorum is lost, this call waits for it to return. A timeout or a cancellation does not
         withdraw the update. If the member is evicted meanwhile, it joins again with the update. If several
         updates are pending, the last one wins.
 
         Args:
-            metadata: All of the new metadata, which replace the present ones; None keeps those.
-            votes: Whether this member votes from then on; None keeps that as it is. A cluster always has a
-                voter: when the last one gives up its vote, another member takes it over, and when all do so
-                at once, one of them keeps it.
+            metadata: Replaces all of the current metadata; None leaves it unchanged.
+            votes: Whether this member votes; None for no change. A cluster always has a voter: if the last
+                voter gives up its vote, another member becomes a voter, and if all voters give up their votes
+                simultaneously, one keeps its vote.
             timeout: Seconds to wait; None for no timeout.
 
         Returns:
-            The first view that has the update, which may be the present one.
+            The first view that contains the update, which may be the current view.
 
         Raises:
-            MetadataError: The metadata are not str to str, or too large.
+            MetadataError: The metadata is too large, or is not a mapping of str to str.
             StateError: This process is not a member, is leaving, or was closed meanwhile; it is the only
-                member, which has to vote; or some members run a version of this library without updates.
+                member, which has to vote; or some members run a version of this library that does not support
+                updates.
             WaitTimeout: The members did not agree on the update in time.
         """
         timeout = to_seconds("timeout", timeout)
@@ -314,9 +313,9 @@ class Cluster(Lifetime):
     ) -> View:
         """Stop counting a stopped voter for the quorum.
 
-        A stopped voter with ``state`` keeps a *seat*, which means that it still counts for the quorum, while
-        fewer than three others vote. Release the seat if the voter will not return; if it does after all, it
-        joins as a new member. Call this on a voter.
+        While there are fewer than three other voters, a stopped voter with a ``state`` file keeps its *seat*:
+        it still counts towards the quorum. Release the seat if the voter will not return. If it returns
+        anyway, it joins as a new member. Call this method on a voter.
 
         Args:
             endpoint: The address of the stopped voter.
@@ -347,24 +346,24 @@ class Cluster(Lifetime):
         return view
 
     async def force_new_cluster(self) -> View:
-        """Continue as a new cluster with the members that this one reaches.
+        """Recover from a lost quorum by forming a new cluster with the reachable members.
 
-        Call this only when the majority is gone permanently. If the others still run, there are two clusters
-        until the sides reach each other. The others then move to the new one, or are evicted if they have
-        ``rejoin=False``.
+        Call this only when the majority is gone permanently. If the missing members are still running, there
+        are two clusters until connectivity is restored. Those members then move to the new cluster, or are
+        evicted if they have ``rejoin=False``.
 
-        It also ends the wait of a new cluster that holds back exclusive work until more seeds have joined.
+        If a new cluster is delaying exclusive work until more seeds join, this call also ends that delay.
 
-        It takes four ``settings.probe_timeout`` to find out which members are reachable. The new cluster has
-        a new cluster id, and its versions continue those of the old one. A member that was evicted continues
+        Finding the reachable members takes four times ``settings.probe_timeout``. The new cluster has a new
+        id, and continues the old cluster's version numbers. If this member was evicted, it forms the cluster
         alone, and other evicted members then join it.
 
         Returns:
             The first view of the new cluster.
 
         Raises:
-            QuorumError: A quorum answers and waits for no seeds, this member has to catch up first, or it is
-                evicted and a member of some cluster answers. Nothing has changed.
+            QuorumError: The cluster has a quorum and is not waiting for seeds, this member must catch up
+                first, or it was evicted and can reach a member of some cluster. Nothing has changed.
             StateError: This process is not a member, or was closed meanwhile. Nothing has changed.
         """
         return await asyncio.wrap_future(self._services.require_run(or_resuming=True).force_new_cluster())
@@ -380,9 +379,9 @@ class Cluster(Lifetime):
 
     @property
     def status(self) -> MemberStatus:
-        """The member's state, its newest view, and why it is not healthy where that is known.
+        """The member's state, its newest view and, if known, the reason why it is unhealthy.
 
-        It never blocks, and can be read on any thread, also before :meth:`start` and after the member has
+        It never blocks, and can be read on any thread, even before :meth:`start` and after the member has
         closed.
         """
         self._services.require_same_process()
@@ -390,7 +389,7 @@ class Cluster(Lifetime):
 
     @property
     def me(self) -> Member | None:
-        """This process as a member of the newest view; None while it is not in a view."""
+        """This process's entry in the newest view; None while it is not in a view."""
         return self._in_view(self.status)
 
     def is_leader(
@@ -402,19 +401,21 @@ class Cluster(Lifetime):
         oldest: bool = False,
         require_quorum: bool = False,
     ) -> bool:
-        """Return whether this member leads the newest view, with the arguments of :meth:`View.leader`.
+        """Return whether this member is the leader of the newest view; see :meth:`View.leader`.
 
-        False while it is not in a view, and after a start from a state file until a majority has answered.
-        **By default a leader that is cut off stays one for the whole partition**, beside the new leader of
-        the majority. For work that must never run twice, use :class:`rapid.singleton` with ``exclusive``.
+        The result is False while the member is not in a view, and after a restart from a state file until a
+        majority has answered. **By default, a partitioned leader considers itself the leader until the
+        partition heals**, even though the majority has a new leader. For work that must never run twice, use
+        :class:`rapid.singleton` with ``exclusive=True``.
 
         Args:
-            role: As for :meth:`View.leader`. So are ``where``, ``name`` and ``oldest``.
+            role: Only members with this ``role`` in their metadata are eligible.
             where: Only members for which this returns True are eligible.
-            name: Each name has a leader of its own.
-            oldest: Whether the eligible member that joined first leads.
-            require_quorum: Whether the result is False from :class:`QuorumLost` until the quorum is back. A
-                member needs more than ``settings.quorum_timeout`` to notice, so two leaders still overlap.
+            name: The name of the election. Each name has its own leader.
+            oldest: Whether the leader is the eligible member that joined first.
+            require_quorum: Whether to return False from :class:`QuorumLost` until the quorum is restored.
+                Detecting the loss takes longer than ``settings.quorum_timeout``, so two leaders still
+                overlap.
 
         Raises:
             SettingsError: ``oldest`` is set, but this member does not announce its age.
@@ -447,10 +448,10 @@ class Cluster(Lifetime):
 
     @property
     def endpoint(self) -> Endpoint:
-        """The address that the other members know this one by.
+        """The address that this member advertises to the others.
 
         Raises:
-            StateError: The member does not listen yet.
+            StateError: The member is not listening yet.
         """
         return self._services.require_bound().endpoint
 
@@ -461,12 +462,12 @@ class Cluster(Lifetime):
 
     @property
     def node_id(self) -> NodeId:
-        """The identity of this process as a member. It has a new one after an eviction.
+        """The unique id of this member. It changes after an eviction.
 
-        A voter with ``state`` keeps it if fewer than three voters would remain without it.
+        A voter with a ``state`` file keeps its id if there are fewer than three other voters.
 
         Raises:
-            StateError: The member does not listen yet.
+            StateError: The member is not listening yet.
         """
         return self._services.require_bound().node_id
 
@@ -503,29 +504,30 @@ class Cluster(Lifetime):
         updated: Callable[[Member], object] | None = None,
         batch: Callable[[ViewChange], object] | None = None,
     ) -> Callable[[], None]:
-        """Call functions for the members that join, are removed or are updated.
+        """Register callbacks for members that join, are removed or are updated.
 
-        The calls begin with ``joined`` for each present member, including this one. Applied in order, they
-        give exactly the members of the view, also after missed views, an eviction or a move to another
-        cluster. For each view the order is ``removed``, ``joined``, ``updated``, ``batch``, so a process that
-        was restarted at its address is removed before it joins.
+        First, ``joined`` is called for each current member, including this one. A set that you update from
+        the callbacks matches the view, even after missed views, an eviction or a move to another cluster. For
+        each view the order is ``removed``, ``joined``, ``updated``, ``batch``, so a process that restarts at
+        the same address is removed before it joins again.
 
-        The functions may be plain or async. They run one at a time, on the event loop that
-        :meth:`subscribe` would use. An exception is logged and counted as ``callbacks_failed``; that call is
-        not repeated, and the others follow. A returned coroutine is awaited. Other awaitables, such as
-        futures, delay the later calls by up to 3 s in total, and those for their own member by up to 3 s
-        each. A task is not awaited, nor is an async context manager, such as a connection.
+        Callbacks may be plain or async functions. They run one at a time, on the same event loop as for
+        :meth:`subscribe`. An exception is logged and counted as ``callbacks_failed``; the call is not
+        retried, and later calls still run. If a callback returns a coroutine, the coroutine is awaited. Tasks
+        and async context managers, such as connections, are not. Other awaitables, such as futures, delay
+        later calls by up to 3 s in total, and calls about the same member by up to 3 s each.
 
-        Closing this member ends the calls, and removes nobody. It waits a second for a running call.
+        Closing this member stops the callbacks without calling ``removed``. A running callback gets one
+        second to finish.
 
         Args:
-            joined: Takes a :class:`Member` that is new in the view.
-            removed: Takes a member that has left or failed, as ``joined`` or ``updated`` last received it.
-            updated: Takes a member whose metadata, vote or health have changed, with its new values.
-            batch: Takes one :class:`ViewChange` for each view, with its whole difference from the last one.
+            joined: Called with each :class:`Member` that is new in the view.
+            removed: Called with each member that left or failed, as last passed to ``joined`` or ``updated``.
+            updated: Called with the new :class:`Member` when its metadata, vote or health has changed.
+            batch: Called once per view, with a :class:`ViewChange` of all changes since the last call.
 
         Returns:
-            A function that ends the calls.
+            A function that unregisters the callbacks.
         """
         differences = Differences(joined, removed, updated, batch)
         return self._subscribe(differences.list_calls, self._watches)
@@ -536,9 +538,9 @@ class Cluster(Lifetime):
         Use it for events such as :class:`QuorumLost` and :class:`Evicted`. To follow only the members,
         :meth:`views` and :meth:`watch` are simpler.
 
-        When the quorum is lost or the member evicted already, that change follows the first view. Use it with
-        ``async for``. There may be any number of iterators, each on any event loop. They end when the member
-        is closed.
+        If the quorum is already lost or the member is already evicted, that event follows the first view.
+        Iterate with ``async for``. There may be any number of iterators, each on any event loop. They end
+        when the member is closed.
 
         Raises:
             StateError: :meth:`start` has not returned.
@@ -549,12 +551,11 @@ class Cluster(Lifetime):
     def ring_changes(self, keys: Keys[Key], *, ring: MakeRing = View.ring) -> AsyncIterator[RingChange[Key]]:
         """Iterate over the keys that this member gains and loses in each view.
 
-        The first item has all keys that it owns. An evicted member loses all keys, and gains keys again when
-        it rejoins.
+        The first item lists all keys that the member owns. An evicted member loses all keys, and gains keys
+        again when it rejoins.
 
-        Each view costs two look-ups in a ring for each key, on the event loop of the caller: with 100 members
-        about 20 ms for 1000 keys. With many keys, use :meth:`rapid.blocking.Cluster.ring_changes` in a
-        thread.
+        Each view costs two ring lookups per key, on the caller's event loop: about 20 ms for 1000 keys and
+        100 members. With many keys, use :meth:`rapid.blocking.Cluster.ring_changes` in a thread.
 
         Args:
             keys: The keys to follow, or a function that returns the current keys.
@@ -578,14 +579,14 @@ class Cluster(Lifetime):
         Args:
             size: The minimum number of members.
             timeout: Seconds to wait; None for no timeout.
-            predicate: A plain function that takes a view, and must return True as well.
+            predicate: An additional condition: a plain function that takes a view and must return True.
 
         Returns:
             The first matching view, which may be the current one. A newer view may exist already.
 
         Raises:
-            WaitTimeout: No such view has come in time.
-            StateError: The member was closed before, or :meth:`start` has not returned.
+            WaitTimeout: No matching view arrived in time.
+            StateError: The member was closed first, or :meth:`start` has not returned.
         """
         timeout = to_seconds("timeout", timeout)
         matches = self._prepare_wait(size, predicate)
@@ -624,11 +625,11 @@ class Cluster(Lifetime):
         return WaitTimeout(self._feed.explain(problem))
 
     def subscribe(self, callback: Callback) -> Callable[[], None]:
-        """Call a function with every change, in order, and with the newest view first.
+        """Call a function with every change, in order, starting with the newest view.
 
-        The callback runs on the event loop that this is called from or, if there is none, on the loop that
-        ran :meth:`start`. Its exceptions are logged and counted in ``stats`` as ``callbacks_failed``, and it
-        is still called with the next change. It receives the last changes even after the member has closed.
+        The callback runs on the caller's event loop or, if there is none, on the loop that ran :meth:`start`.
+        Its exceptions are logged and counted in ``stats`` as ``callbacks_failed``, and it is still called
+        with the next change. It receives the last changes even after the member has closed.
 
         Args:
             callback: A plain or an async function that takes a change.
@@ -664,7 +665,7 @@ class Cluster(Lifetime):
         """The lease that allows exclusive work to continue; see :class:`rapid.Lease`.
 
         Raises:
-            StateError: The member does not listen yet.
+            StateError: The member is not listening yet.
         """
         return find_lease(self._services.require_bound().lease)
 
@@ -690,7 +691,7 @@ class Cluster(Lifetime):
         self,
         timeout: Duration = 2.0,  # noqa: ASYNC109 - members that answer in time are still reported
     ) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
-        """Ask each member that offers exclusive work for its :attr:`work`.
+        """Ask each member that has registered for exclusive work for its :attr:`work` status.
 
         Args:
             timeout: Seconds to wait for the answers. The result is None for a member that does not answer.
@@ -710,7 +711,7 @@ class Cluster(Lifetime):
         self,
         timeout: Duration = 2.0,  # noqa: ASYNC109 - as above
     ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
-        """Ask each member in :class:`rapid.locks` what it holds and awaits; as :meth:`survey_work`."""
+        """Ask each member that uses :class:`rapid.locks` for its locks, like :meth:`survey_work`."""
         from rapid._member.runtime.services.survey import survey_locks
 
         run = self._services.require_run()
@@ -720,7 +721,7 @@ class Cluster(Lifetime):
         """Return the status of each schedule that has a record in the cluster, by name.
 
         Args:
-            timeout: How long to wait for the members to say which jobs run.
+            timeout: How long to wait for the members to report their running jobs.
 
         Raises:
             StateError: :meth:`start` has not returned.
@@ -730,9 +731,9 @@ class Cluster(Lifetime):
         return await list_schedules(self._services, to_seconds("timeout", timeout))
 
     async def reset_schedule(self, name: str) -> None:
-        """Make a schedule forget its past ticks, its rule and its job, and continue with its next tick.
+        """Clear a schedule's recorded ticks, rule and job. The schedule continues with its next tick.
 
-        If a wrong clock started future ticks early, they run again. Waits while the cluster has no quorum.
+        Ticks that ran early because of a wrong clock run again. The call waits while there is no quorum.
 
         Raises:
             SettingsError: The cluster has no schedule of this name.
@@ -743,11 +744,11 @@ class Cluster(Lifetime):
         await reset_schedule(self._services, name)
 
     async def delete_schedule(self, name: str) -> None:
-        """Delete the record of a schedule, which frees its name. A member that runs it creates a new one.
+        """Delete a schedule's record and free its name. A member that still runs it recreates the record.
 
         Raises:
             SettingsError: The cluster has no schedule of this name.
-            StateError: As :meth:`reset_schedule`, or the cluster has a member of 0.2.0.
+            StateError: As for :meth:`reset_schedule`, or a member runs version 0.2.0.
         """
         from rapid._member.ticks.admin import delete_schedule
 

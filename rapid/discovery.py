@@ -1,15 +1,15 @@
 """Seeds from a list, DNS, Kubernetes, a file, a directory or a program, for ``Cluster(seeds=...)``.
 
 Each function here returns a provider: an async function that returns the seeds. The member calls it at the
-start, at every further attempt to join, and now and then afterwards. Names are resolved each time, and every
-address of a name is a seed. With TLS names are dialled as they are written, since the certificates contain
-them.
+start, at every further attempt to join, and periodically afterwards. Names are resolved each time, and every
+address of a name is a seed. With TLS, members connect by name instead, because the certificates contain the
+names.
 
-A provider that raises or takes too long does not stop the member: the last good answer stays in use. The
-limit is five ``settings.join_attempt_timeout``, and the same again for resolving names; :func:`command` has
-its own, and :func:`witness` allows up to two sevenths of a long ``wait``. Except for a witness, a name
-server's later answer is used at the next attempt. The failure is logged once and counted in ``stats`` as
-``seed_lookups_failed``. A member whose provider returns no seeds waits for some.
+If a provider raises an exception or times out, the member keeps using the last good result. The failure is
+logged once and counted in ``stats`` as ``seed_lookups_failed``. The timeout is five times
+``settings.join_attempt_timeout``, and the same again for resolving names. :func:`command` has its own
+timeout, and :func:`witness` allows up to two sevenths of a long ``wait``. A late DNS response is used at the
+next attempt, except with a witness. If a provider returns no seeds, the member waits until it does.
 """
 
 from __future__ import annotations
@@ -70,12 +70,12 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
     is the same everywhere.
 
     Args:
-        name: The name of the service, such as ``_rapid._tcp.example.org``. Without a dot at its end it is
-            also tried in the search domains of this machine.
-        resolver: A resolver of dnspython, for instance for a DNS server of your own. It must answer within
-            its ``lifetime``. If the system cannot resolve a target, a member takes its addresses from the
-            answer or from this resolver, unless you call this provider from another one. By default each
-            look-up follows the configuration that the machine has at the time.
+        name: The name of the service, such as ``_rapid._tcp.example.org``. Without a trailing dot it is also
+            tried in the search domains of this machine.
+        resolver: A dnspython resolver, for example for your own DNS server. It must answer within its
+            ``lifetime``. If the system cannot resolve a target, the member takes the addresses from the SRV
+            response or from this resolver, unless you wrap this provider in another. By default each lookup
+            uses the machine's current DNS configuration.
 
     Raises:
         SettingsError: dnspython is not installed, or the name is not valid in the DNS.
@@ -117,7 +117,7 @@ def kubernetes(
     service_account: str | os.PathLike[str] = "/var/run/secrets/kubernetes.io/serviceaccount",
     search_namespace: bool = True,
 ) -> SeedProvider:
-    """Provide the pods with these labels from the API of Kubernetes. Needs the extra ``kubernetes``.
+    """Provide the pods with these labels from the Kubernetes API. Needs the extra ``kubernetes``.
 
     A pod is listed once it has an address, ready or not, until it has ended, its grace period is over or its
     node is lost. It is not listed while its container waits for a restart. The oldest pod comes first.
@@ -125,17 +125,18 @@ def kubernetes(
     The pod's service account needs a Role that may ``list`` pods. Without it, the warning and the
     :class:`rapid.JoinError` contain the Role to apply.
 
-    The selector must match the pods of all releases, or each release founds a cluster of its own. A member
-    warns of a label such as ``version``.
+    The selector must match the pods of all releases, or each release forms its own cluster. A member logs a
+    warning if the selector has a label such as ``version``.
 
     Args:
         selector: The labels, or a selector as for ``kubectl get pods -l``, such as ``"app=shop"``.
         port: The members' port, or its name in the pods' ``ports``. A pattern such as ``"rapid*"`` lists
             several members in each pod.
-        namespace: By default that of this pod.
+        namespace: The namespace to search; by default this pod's namespace.
         service_account: The directory with the files ``token``, ``ca.crt`` and ``namespace``.
-        search_namespace: With :func:`witness`, begin or resume no exclusive work while other pods of the
-            namespace run a cluster of the same name. Pass False in separate services that share a name.
+        search_namespace: With :func:`witness`, whether to delay starting or resuming exclusive work while
+            other pods of the namespace run a cluster of the same name. Pass False in separate services that
+            share a name.
 
     Raises:
         SettingsError: lightkube is not installed, or an argument is not valid.
@@ -172,9 +173,9 @@ def command(
     """Provide the addresses that a program prints, such as the command line tool of a cloud.
 
     The program runs at each look-up, without a shell. It prints addresses separated by white space or commas,
-    or a list of them as JSON, YAML or Python writes it, in at most 1 MiB. Lists may be nested, and ``null``
-    and ``None`` are skipped. An exit status other than 0 is a failed look-up. The seeds are sorted, so that
-    all members agree on the first one.
+    or a JSON, YAML or Python list of addresses. The output is limited to 1 MiB. Lists may be nested, and
+    ``null`` and ``None`` are skipped. An exit status other than 0 is a failed look-up. The seeds are sorted,
+    so that all members agree on the first one.
 
     Args:
         arguments: The program and its arguments.
@@ -208,18 +209,18 @@ def command(
 def directory(path: str | os.PathLike[str]) -> SeedProvider:
     """Let the processes of one host find each other through a directory, on any free ports.
 
-    Each member registers itself with a file, which it locks while it runs. The seeds are the living voters
-    of the same ``cluster_name``, the oldest first. A free lock also proves that a member has ended: when most
-    voters are killed, the others form a new cluster by themselves.
+    Each member registers itself with a file, which it locks while it runs. The seeds are the running voters
+    with the same ``cluster_name``, the oldest first. A released lock proves that a member has exited, so if
+    most voters are killed, the others form a new cluster automatically.
 
-    Pass the result to ``Cluster(seeds=...)`` as it is. If another provider calls it, it lists the seeds but
-    does not register this member.
+    Pass the result directly to ``Cluster(seeds=...)``. If you wrap it in another provider, it lists the seeds
+    but does not register this member.
 
     Args:
-        path: The directory, on a local disk. It is created if necessary, for this user alone. Whoever may
-            write there can add seeds. ``~`` is the home directory, unless the service already uses a folder
-            of that name. A relative path is logged as a warning, because a process that starts in another
-            folder would found a second cluster.
+        path: The directory, on a local disk. It is created if necessary, accessible only to this user. Anyone
+            with write access can add seeds. ``~`` is the home directory, unless the service already uses a
+            folder of that name. A relative path is logged as a warning, because a process that starts in
+            another folder would form a second cluster.
 
     Raises:
         SettingsError: The path is empty, or names the home of an unknown user.
@@ -238,24 +239,25 @@ def directory(path: str | os.PathLike[str]) -> SeedProvider:
 
 
 def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProvider:
-    """Declare that a provider lists all replicas that may run, as :func:`kubernetes` does.
+    """Treat a provider, such as :func:`kubernetes`, as the authoritative list of replicas that may run.
 
-    Survivors without a quorum then continue as a new cluster once the missing voters have been unlisted for
-    ``wait``, and report :class:`rapid.VotersDropped`. This has three costs: a process joins only when it is
-    listed, a member stops exclusive work after being unlisted or unable to query the provider for about half
-    of ``wait``, and a new cluster begins exclusive work only after ``wait``.
+    Members that have lost the quorum then form a new cluster once the missing voters have been unlisted for
+    ``wait``, and report :class:`rapid.VotersDropped`. This has three costs. A process can join only when it
+    is listed. A member stops exclusive work if it is unlisted, or cannot query the provider, for about half
+    of ``wait``. A new cluster starts exclusive work only after ``wait``.
 
-    Give all members the same witness and ``wait``, and pass the result to ``Cluster(seeds=...)`` as it is.
-    It cannot be combined with ``state`` or ``cluster_id``. Except with :func:`kubernetes`, the default
-    ``join_timeout`` of 30 s is doubled, because a name cache can hide a new replica for that long.
+    Give all members the same witness and ``wait``, and pass the result directly to ``Cluster(seeds=...)``. It
+    cannot be combined with ``state`` or ``cluster_id``. Except with :func:`kubernetes`, the default
+    ``join_timeout`` of 30 s is doubled, because a DNS cache can hide a new replica for that long.
 
     Args:
-        provider: Lists the address of each replica, as the other members know it. Each member calls it 14
-            times during ``wait``, and up to once a second while it joins or its listing is about to lapse.
-            :func:`kubernetes` is called at least every 10 s.
-        wait: By default seven leases or 14 probe intervals, whichever is longer: 14 s. It must be at least
-            four leases and eight probe intervals. If members ask separate caches, give more than five times
-            their lifetime. Work continues through an outage of the provider of up to half of ``wait``.
+        provider: Lists the advertised address of each replica. Each member calls it 14 times during ``wait``,
+            and up to once a second while it joins or its listing is about to expire. :func:`kubernetes` is
+            called at least every 10 s.
+        wait: How long a voter must be unlisted before it is dropped. The default is seven leases or 14 probe
+            intervals, whichever is longer: 14 s. It must be at least four leases and eight probe intervals.
+            If members query separate caches, use more than five times the caches' TTL. Work continues through
+            an outage of the provider of up to half of ``wait``.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -281,7 +283,7 @@ def _expand_home(path: str | os.PathLike[str]) -> Path:
 
 
 def file(path: str | os.PathLike[str]) -> SeedProvider:
-    """Provide the ``HOST:PORT`` addresses in a text file, one or several a line; ``#`` starts a comment.
+    """Provide the ``HOST:PORT`` addresses in a text file, one or more per line; ``#`` starts a comment.
 
     The file is read at each look-up. Replace it with a rename, so that it is never read when half written.
 

@@ -14,7 +14,7 @@ WITHOUT_SSL = (
 
 
 class RapidError(Exception):
-    """The base of all errors of this library. The message says what is wrong and what to do."""
+    """The base class of all errors of this library. The message says what is wrong and what to do."""
 
 
 class MissingExtraError(RapidError, ModuleNotFoundError):
@@ -50,7 +50,7 @@ class SettingsError(RapidError, ValueError):
         self.field = field
         """The name of the setting or argument."""
         self.problem = problem
-        """What is wrong with it, and what to give instead."""
+        """What is wrong with the value, and what to pass instead."""
 
     def __reduce__(self) -> tuple[type[SettingsError], tuple[str, str], dict[str, object]]:
         # an error crosses from process to process whole
@@ -66,22 +66,22 @@ class EndpointError(RapidError, ValueError):
 
 
 class MetadataError(RapidError, ValueError):
-    """Metadata are not a mapping of str to str, or take more than 16 KiB. Nothing was created."""
+    """The metadata is not a mapping of str to str, or exceeds 16 KiB. Nothing was created."""
 
 
 class ConfigurationError(RapidError, ValueError):
-    """A change does not fit the view that it was applied to. The view is unchanged."""
+    """A change is inconsistent with the view that it was applied to. The view is unchanged."""
 
 
 class BindError(RapidError, OSError):
-    """The address cannot be listened on: its port is taken, for instance. The member has not started."""
+    """The member cannot listen on its address, for example because the port is in use. It has not started."""
 
 
 class StateFileError(RapidError):
-    """The file that ``state`` names cannot be read or written, or it belongs to another member.
+    """The ``state`` file cannot be read or written, or it belongs to another member.
 
-    The file is unchanged. The member has not started, or it is closed: it has sent nothing that is not in
-    the file.
+    The file is unchanged. The member has not started, or is closed. It has sent no state that it had not
+    saved.
     """
 
 
@@ -90,7 +90,7 @@ class JoinError(RapidError):
 
 
 class LeaveTimeout(RapidError):
-    """The others did not agree within ``settings.leave_timeout`` that this member leaves. It is closed.
+    """The cluster did not confirm the leave within ``settings.leave_timeout``. The member is closed anyway.
 
     The others will remove it as a failed member instead.
     """
@@ -101,7 +101,7 @@ class WaitTimeout(RapidError, TimeoutError):
 
 
 class PlacementError(RapidError, LookupError):
-    """No member can own a key: the ring is empty."""
+    """A key or shard has no owner: no member is eligible, or the shard does not exist."""
 
 
 class TokenError(RapidError, ValueError):
@@ -109,26 +109,26 @@ class TokenError(RapidError, ValueError):
 
 
 class QuorumError(RapidError):
-    """No new cluster may be forced: a quorum answers, or there is a cluster that this member can join.
+    """A new cluster cannot be forced, because a quorum is reachable or this member can join a cluster.
 
     Nothing has changed.
     """
 
 
 class LeaseLost(RapidError):
-    """The lease has ended. Stop the exclusive work, because another member may take it over."""
+    """The lease has expired. Stop the exclusive work, because another member may take it over."""
 
 
 class CallError(RapidError):
-    """A call to another member has no result. The subclass says whether the handler ran."""
+    """A call to another member failed. The subclass says whether the handler ran."""
 
 
 class NotExecuted(CallError):
-    """The handler did not run and will not run, so the call is safe to repeat."""
+    """The handler did not run and will not run, so the call is safe to retry."""
 
 
 class Overloaded(NotExecuted):
-    """Too many calls, or too many bytes, are in flight. The handler did not run: retry after a pause."""
+    """Too many calls, bytes or lock requests are pending. The request did not run: retry after a pause."""
 
 
 class ServiceAbsent(NotExecuted):
@@ -138,7 +138,7 @@ class ServiceAbsent(NotExecuted):
 class OutcomeUnknown(CallError):
     """The request was sent and no response came. The handler may have run, or may still run.
 
-    Repeat the call only if it is idempotent.
+    Retry the call only if it is idempotent.
     """
 
 

@@ -56,20 +56,20 @@ class _Arguments(TypedDict, total=False):
 @public_value
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """How one member detects, agrees, joins and leaves.
+    """Timeouts and limits for failure detection, consensus, joining and leaving.
 
-    Every time is in seconds. It may also be given as a ``timedelta``, or as text such as ``"500ms"``.
+    Durations are in seconds. You can also pass a ``timedelta``, or a string such as ``"500ms"``.
 
-    ``k``, ``h``, ``l`` and ``message_limit`` must be equal in a whole cluster, and ``lease`` except during a
-    rollout. All others may differ between members.
+    ``k``, ``h``, ``l`` and ``message_limit`` must be the same on all members. So must ``lease``, except
+    during a rollout. All other settings may differ between members.
 
     Raises:
         SettingsError: A value is out of range; the error names the field.
     """
 
     k: int = 10
-    """The number of rings, and so of observers per member. More rings tolerate more faulty observers and cost
-    more probes."""
+    """The number of monitoring rings. On each ring, a member (the *subject*) is probed by one other member
+    (its *observer*). More rings tolerate more faulty observers and cost more probes."""
     h: int = 9
     """The number of rings on which a subject must be reported before it is removed or admitted (the high
     watermark). A higher value collects more simultaneous failures into one view change and tolerates fewer
@@ -86,25 +86,25 @@ class Settings:
     and busier machines; it may not exceed ``probe_interval``."""
     probe_retry: float = 0.1
     """Seconds until a subject is probed again after its host refused the connection. A shorter pause detects
-    crashed processes sooner and leaves less time for a restart. It is also the least pause between two
-    requests for missed cuts to one peer."""
+    crashed processes sooner and leaves less time for a restart. This is also the minimum interval between
+    requests to one peer for missed view changes."""
     detector_window: int = 10
-    """Probes whose outcomes the default failure detector remembers for each subject. A larger window also
-    counts failures that lie further apart."""
+    """The number of probe results that the default failure detector remembers for each subject. A larger
+    window also counts failures that lie further apart."""
     detector_failures: int = 4
-    """Probes within ``detector_window`` that must fail before the subject is reported (the paper: 40 % of
-    10). A higher value tolerates more message loss and detects failures later."""
+    """The number of probes within ``detector_window`` that must fail before the subject is reported (the
+    paper: 40 % of 10). A higher value tolerates more message loss and detects failures later."""
     batch_idle_window: float = 0.1
     """Seconds without a new alert after which the collected alerts are sent. A longer window puts more
-    changes into one view and delays each of them. A crowd of joiners is awaited for up to three times as
-    long, and longer when they are thousands."""
+    changes into one view and delays each of them. During a mass join the window is up to three times as long,
+    or longer if thousands of processes join."""
     batch_max_delay: float = 0.5
-    """The maximum number of seconds for which an alert waits for further ones. A longer delay puts more
-    changes into one view. A crowd of joiners may wait three times as long or more, so that a whole cluster
-    joins at once."""
+    """The maximum number of seconds for which an alert is held for batching. A longer delay puts more changes
+    into one view. A mass join may wait three times as long or more, so that a whole cluster joins
+    together."""
     join_idle_window: float = 0.02
-    """Seconds that replace ``batch_idle_window`` for a single change, such as one joiner. A longer window
-    delays the change and lets others share its view."""
+    """The batching window, in seconds, that replaces ``batch_idle_window`` for a single change such as one
+    join. A longer window delays the change, but lets more changes share its view."""
     gossip_interval: float = 0.05
     """The minimum number of seconds between two gossip batches to the same neighbours in a large cluster. A
     longer interval saves messages and delays agreement."""
@@ -112,82 +112,85 @@ class Settings:
     """The largest cluster in which each member gossips with all others. In a larger one it gossips only with
     its subjects on the rings. A higher limit makes agreement faster and costs more messages."""
     fast_round_timeout: float = 1.0
-    """Seconds that a fast round may take before a classic round starts. A longer timeout avoids needless
-    classic rounds on slow networks and delays agreement when many members have failed."""
+    """Seconds that a Fast Paxos round may take before a classic Paxos round starts. A longer timeout avoids
+    needless classic rounds on slow networks and delays agreement when many members have failed."""
     coordinator_stagger: float = 0.25
-    """Seconds that each further coordinator waits beyond the one before it. A longer pause avoids competing
-    classic rounds and delays agreement when the first coordinators have failed."""
+    """Seconds between the starts of successive Paxos coordinators. A longer pause avoids competing classic
+    rounds and delays agreement when the first coordinators have failed."""
     reinforcement_timeout: float = 3.0
     """Seconds that a subject may stay between ``l`` and ``h`` reports before its other observers report it
-    too, or object in a noisy network. A shorter timeout settles such a subject sooner, on less evidence."""
+    too, or dispute the reports if the network is unreliable. A shorter timeout decides sooner, on less
+    evidence."""
     report_lifetime: float = 60.0
     """Seconds after which an observer withdraws a report that its failure detector no longer confirms, unless
     the subject is about to be removed. Three answers in a row withdraw it sooner, so this matters only for a
     subject that keeps missing single probes. It must be at least three times ``reinforcement_timeout``."""
     quorum_timeout: float = 10.0
-    """Seconds without agreement on a proposed change after which the member reports a lost quorum. It also
-    does so when most of its subjects have been silent for this long, unless enough others answer. A shorter
-    timeout reports the loss sooner, and more often for a short disturbance. Where all members vote, they also
-    probe a member themselves when reports about it have led to no decision for this long."""
+    """Seconds without agreement on a proposed change before the member reports a lost quorum. It also reports
+    the loss if most of its subjects are unresponsive for this long, unless enough other members answer. A
+    shorter timeout reports the loss sooner, but also reports more brief disruptions. If all members vote,
+    they probe a suspected member directly once its reports have led to no decision for this long."""
     join_attempt_timeout: float = 1.0
     """Seconds that one attempt to join waits for an answer. A longer timeout tolerates slower seeds and takes
     longer to move on to the next one."""
     join_backoff: float = 0.1
     """Seconds before the second attempt to join. The pause doubles with jitter up to
-    ``join_attempt_timeout``. A longer pause spares the seeds and delays the joiner."""
+    ``join_attempt_timeout``. A longer pause reduces the load on the seeds and delays the join."""
     join_timeout: float = 30.0
     """Seconds that a process tries to join before it gives up, ``inf`` for no limit. It also limits each
-    attempt of a member to join a larger cluster. The time restarts while the seed's crowd of joiners grows.
-    Raise it where seeds may start late."""
+    attempt of a member to join a larger cluster. The timeout restarts while a mass join at the seed keeps
+    growing. Raise it if seeds may start late."""
     join_warning: float = 10.0
-    """Seconds without a cluster, at the start or after an eviction, before a warning names what the process
-    waits for. The warning is repeated at intervals that double, up to 64 times this value."""
+    """Seconds without a cluster, at start-up or after an eviction, before the process logs a warning with the
+    cause. The warning repeats at doubling intervals, up to 64 times this value."""
     rejoin_timeout: float = inf
-    """Seconds that an evicted process tries to join again before it is closed; ``inf`` for no limit. Lower it
-    where a supervisor restarts the process. Flap damping stops it. It begins anew when members answer the
-    process although its links have failed again."""
+    """Seconds that an evicted member tries to rejoin before it is closed; ``inf`` for no limit. Lower it if a
+    supervisor restarts the process. The timeout is suspended during flap damping (see ``rejoin_damping``). It
+    restarts if the member's links have failed again but other members answer it."""
     bootstrap_delay: float = 0.5
     """Seconds that the first seed looks for an existing cluster at the other seeds before it forms one. A
     longer delay makes two clusters less likely and the first start slower."""
     seed_probe_interval: float = 5.0
-    """Seconds between two lookups of the seeds' addresses by a member. While a seed is missing or a member
-    offers exclusive work, some members look them up every one or two ``probe_interval`` instead. Without
-    such work, the members share the look-ups of a name that leads only to members. A member that
-    has joined less than four intervals ago still moves to a cluster that outranks its own."""
+    """Seconds between a member's lookups of the seed addresses. While a seed is missing or any member is
+    registered for exclusive work, some members look them up every one or two ``probe_interval`` instead.
+    Without exclusive work, members share the lookups of a name that resolves only to members. For four
+    intervals after joining, a member still moves to a higher-ranking cluster."""
     leave_timeout: float = 5.0
     """Seconds that a leaving member waits for its singletons to end, and then for the others to agree. A
     hand-off of exclusive work adds its ``handoff_timeout``. Unless you set this, a voter stays up to four
-    times as long while the others may need its vote. A short limit of your own can cost them the quorum."""
+    times as long while the others may need its vote. If you set a short timeout, they can lose the quorum."""
     exit_timeout: float = 2.0
-    """Seconds that leaving may take in urgent cases: at SIGTERM, which adds one ``lease``, at the exit of the
-    process, when an exception or a cancellation ends the context, and after a failed start. Unless you set
-    this, a slow hand-off, a lease or a needed vote can extend it, as far as ``leave_timeout`` allows."""
+    """Seconds allowed for leaving in urgent cases: on SIGTERM (plus one ``lease``), at process exit, when an
+    exception or a cancellation ends the ``async with`` block, and after a failed start. If you have not set
+    it, it can extend as far as ``leave_timeout`` allows while the member waits for a slow hand-off or a
+    lease, or while its vote is needed."""
     lease: float = 2.0
-    """Seconds for which a member may continue exclusive work without hearing from a majority. When it
-    fails, the next owner begins 1.1 leases after its removal. A shorter lease speeds up this failover, and
-    costs more messages while exclusive work is done. While members have different values, as in a rollout,
-    all hold the shortest lease and wait for the longest."""
+    """Seconds for which a member may continue exclusive work without hearing from a majority. If the member
+    fails, the next owner starts 1.1 lease durations after the removal. A shorter lease speeds up this
+    failover, and costs more messages while exclusive work is running. While members have different values, as
+    in a rollout, all hold the shortest lease and wait for the longest."""
     view_history: int = 64
-    """Cuts that are kept for members that missed them. With a longer history more of those members catch up
-    step by step; the others receive the whole configuration, and a :class:`ViewGap` tells their
-    applications."""
+    """The number of view changes kept for members that fall behind. With a longer history, more members can
+    catch up change by change. A member that is further behind receives the whole view and reports a
+    :class:`ViewGap`."""
     message_limit: int = 64 * 1024
     """The maximum number of bytes in one frame of the protocol; larger messages are sent in pieces. A higher
-    limit needs fewer pieces and more memory for each stream. It must be equal in a whole cluster. Calls have
-    larger frames of their own."""
+    limit needs fewer pieces and more memory for each stream. It must be the same on all members. Application
+    calls use separate, larger frames."""
     queue_limit: int = 4096
-    """The maximum number of messages that wait for one peer. Beyond it, the oldest is dropped and counted. A
-    higher limit loses less when a peer is slow and takes more memory."""
+    """The maximum number of messages queued for one peer. Beyond it, the oldest is dropped and counted. A
+    higher limit drops fewer messages when a peer is slow and takes more memory."""
     busy_timeout: float = 0.0
-    """Seconds for which this member stays in the view while one call holds its GIL, as the loading of a model
-    may. Its observers then ask gRPC's core, which answers without the GIL, so a frozen or unreachable process
-    is removed as soon as ever. The member's lease still ends, and its exclusive work waits for it. An
-    observer with a longer value grants that one. Joins wait for a busy member too, so this time is added to
-    ``join_timeout``."""
+    """Seconds for which this member stays in the view while a single call holds the GIL, for example to load
+    a model. Its observers then probe gRPC's C core, which answers without the GIL, so a frozen or unreachable
+    process is removed as quickly as usual. The member's lease still expires, and its exclusive work pauses
+    instead of moving. An observer uses its own value if that is longer. A busy member also delays joins, so
+    this time is added to ``join_timeout``."""
     rejoin_damping: float = 300.0
-    """The most seconds for which the links of a repeatedly evicted member must work without interruption
-    before it rejoins; 0 turns this flap damping off. A stay of this length in the cluster resets the count of
-    evictions. A longer time keeps out members that fail rarely, and can delay a return after a repair."""
+    """Flap damping: the maximum number of seconds for which a repeatedly evicted member's links must work
+    without interruption before it rejoins; 0 disables damping. Staying in the cluster for this long resets
+    the eviction count. A higher value also keeps out members that fail rarely, and can delay rejoining after
+    a repair."""
 
     if TYPE_CHECKING:
 
@@ -208,12 +211,12 @@ class Settings:
 
     @classmethod
     def lan(cls, **changes: Unpack[_Arguments]) -> Settings:
-        """Settings for one data centre: the defaults, with the paper's 1 s between probes."""
+        """Return settings for one data centre: the defaults, with the paper's 1 s between probes."""
         return cls(**changes)
 
     @classmethod
     def wan(cls, **changes: Unpack[_Arguments]) -> Settings:
-        """Settings for members that are far apart: longer timeouts for probes and rounds."""
+        """Return settings for members that are far apart: longer timeouts for probes and rounds."""
         base = cls(
             probe_interval=5.0,
             probe_timeout=3.0,
@@ -239,7 +242,7 @@ class Settings:
 
     @classmethod
     def local(cls, **changes: Unpack[_Arguments]) -> Settings:
-        """Settings for one machine, or for tests: every interval and timeout is short."""
+        """Return settings for one machine, or for tests: every interval and timeout is short."""
         base = cls(
             probe_interval=0.2,
             probe_timeout=0.15,

@@ -81,7 +81,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         role: As for :class:`rapid.singleton`. So are the arguments below.
         where: Only members for which this returns True are eligible. It is called on the thread of the
             context.
-        name: Each name has a leader of its own.
+        name: The name of the election. Each name has its own leader.
         stop_on_quorum_lost: Whether ``stop`` is set when the quorum is lost.
         retry: Seconds after which ``run`` is called again when it has raised, doubling with each failure up
             to 32 times this value. With None it is not called again, and the context raises the error at its

@@ -40,10 +40,10 @@ class Removal:
     votes: bool = field(default=True, compare=False)
     """Whether the member was a voter."""
     reason: str | None = field(default=None, compare=False)
-    """``"left"``, or what most of its observers reported: ``"silent"`` (no answer), ``"refused"`` (nothing
-    listens), ``"unhealthy"`` (the health check), ``"starved"`` (it got no lease while others did) or
-    ``"replaced"`` (another process answers). It is not agreed on: it is None where no report has reached this
-    member, and after a :class:`ViewGap`."""
+    """``"left"``, or the cause that most of the monitoring members reported: ``"silent"`` (no answer),
+    ``"refused"`` (nothing listens), ``"unhealthy"`` (the health check), ``"starved"`` (it got no lease while
+    others did) or ``"replaced"`` (another process answers). The reason is local to each member. It is None if
+    no report has reached this member, and after a :class:`ViewGap`."""
 
     @property
     def member(self) -> Member:

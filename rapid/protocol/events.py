@@ -12,12 +12,12 @@ from rapid.overlay.member import ClusterId, Endpoint
 @public_value
 @dataclass(frozen=True, slots=True)
 class Evicted:
-    """The cluster continued without this member.
+    """The cluster removed this member while it was still running.
 
-    With ``rejoining`` the member joins again by itself, under a new node id, as soon as its links are
-    healthy; a :class:`rapid.ViewGap` brings its first view then. A voter that has kept its seat returns under
-    the same node id. :class:`RejoinDelayed` reports that this takes long, and :class:`RejoinFailed` that the
-    member has given up. Without ``rejoining`` this is the last change.
+    If ``rejoining`` is True, the member rejoins automatically once its links are healthy, and its next view
+    arrives as a :class:`rapid.ViewGap`. It gets a new node id, unless it is a voter that still counts towards
+    the quorum. :class:`RejoinDelayed` reports a slow rejoin, and :class:`RejoinFailed` reports that the
+    member has given up. If ``rejoining`` is False, this is the last event.
     """
 
     cluster_id: str
@@ -25,10 +25,10 @@ class Evicted:
     version: int
     """The first version of the view without this member."""
     rejoining: bool = False
-    """Whether the member joins again by itself."""
+    """Whether the member rejoins automatically."""
     reason: str = field(default="", compare=False, repr=False)
-    """The likely cause and its remedy, as text: a busy interpreter, a suspension, the network, or a verdict
-    of the observers. Two events that differ only in this are equal."""
+    """The likely cause and its remedy, as text: a busy interpreter, a paused process, the network, or failure
+    reports from other members. Ignored when events are compared."""
 
 
 @public_value
@@ -44,17 +44,17 @@ class RejoinDelayed:
     reason: str
     """The reason for the delay, as human-readable text."""
     evictions: int = field(default=0, compare=False, repr=False)
-    """How often in a row the member was evicted, if flap damping keeps it out; otherwise 0."""
+    """The number of consecutive evictions, if flap damping is delaying the rejoin; otherwise 0."""
     remaining: float = field(default=0.0, compare=False, repr=False)
-    """Seconds for which its links must then still work without interruption; otherwise 0."""
+    """Seconds for which the member's links must keep working before flap damping ends; 0 without damping."""
 
 
 @public_value
 @dataclass(frozen=True, slots=True)
 class RejoinFailed:
-    """This evicted member has given up joining again. It is closed, and this is the last change.
+    """This evicted member has given up rejoining. It is closed, and this is the last event.
 
-    Either ``settings.rejoin_timeout`` is over, or all members that were asked refused this one permanently.
+    Either ``settings.rejoin_timeout`` expired, or every member that it contacted refused it permanently.
     """
 
     reason: str
@@ -66,10 +66,10 @@ class RejoinFailed:
 class QuorumLost:
     """This member cannot agree with a majority on the view, or on a change to it.
 
-    A member that was restarted with its ``state`` also begins with this, until a majority has answered.
+    A member that restarts from a ``state`` file also reports this event, until a majority has answered.
 
-    The view stays as it is, though members of it may be gone: do not rely on it until the quorum is restored.
-    :class:`QuorumRestored` always follows, unless the member ends before.
+    The view stops changing and may list failed members, so do not rely on it until the quorum is restored.
+    :class:`QuorumRestored` always follows, unless the member is closed first.
     """
 
     version: int
@@ -81,8 +81,8 @@ class QuorumLost:
 class QuorumRestored:
     """This member agrees with a majority again, after a :class:`QuorumLost`.
 
-    Reported when a majority of the view answers again, though the view has not changed; and right after the
-    next view, however that came: by agreement, after an eviction, in another cluster, or in a forced one.
+    Reported when a majority of the unchanged view answers again, or right after the next view. That view may
+    come from normal agreement, a rejoin, a move to another cluster, or a forced new cluster.
     """
 
     version: int
@@ -98,29 +98,29 @@ class OtherClusterFound:
     """
 
     endpoint: Endpoint
-    """The address that the other cluster's member answers at."""
+    """The address of the other cluster's member."""
     cluster_id: str
-    """The other cluster, in hex."""
+    """The other cluster's id, in hex."""
     size: int
     """The number of its members."""
     merging: bool
-    """Whether this member moves there: the other cluster outranks this member's own, and has let it in.
-    The next change is a :class:`rapid.ViewGap` with the first view there."""
+    """Whether this member is moving to the other cluster, which ranks higher and has admitted it. If so, the
+    next event is a :class:`rapid.ViewGap` with the first view of that cluster."""
 
 
 @public_value
 @dataclass(frozen=True, slots=True)
 class VotersDropped:
-    """This member continues in a new cluster, because its witness no longer lists voters of the old one.
+    """This member moved to a new cluster, because service discovery no longer lists some of the old voters.
 
     Only reported with :func:`rapid.discovery.witness`. The next change is a :class:`rapid.ViewGap` with the
     first view of the new cluster, which has neither the state of shards nor the records of schedules.
     """
 
     cluster_id: str
-    """The old cluster, in hex."""
+    """The old cluster's id, in hex."""
     voters: tuple[Endpoint, ...]
-    """Its voters that are no longer listed."""
+    """The old cluster's voters that are no longer listed."""
 
 
 class Outranked(NamedTuple):

@@ -19,7 +19,7 @@ from rapid.overlay.member import SENDER_KEY, Member
 Where = Callable[[Member], bool]
 """A function that returns whether a member is eligible. It must depend on the member alone."""
 RingKey = str | bytes | int | tuple["RingKey", ...]
-"""What a ring places: a str, bytes, an int, or a tuple of these."""
+"""A key of a hash ring: a str, bytes, an int, or a tuple of these."""
 Key = TypeVar("Key", bound=RingKey)
 """The type that the caller has chosen for its keys or shards."""
 
@@ -72,9 +72,10 @@ def leader(members: Iterable[Member], name: str, *, oldest: bool = False) -> Mem
 class HashRing:
     """Assigns keys to members by weighted rendezvous hashing. Immutable.
 
-    Every member draws a number for a key, and the highest owns it. So a member that joins takes keys
-    from the others and nothing else moves; when one is removed, its keys are spread over the rest. By
-    default the draws depend on the endpoint: a process that is restarted at its address gets the same keys.
+    Each member gets a hash score for a key, and the member with the highest score owns the key. A new member
+    takes some keys from the others, and no other keys move. A removed member's keys are spread over the rest.
+    By default scores depend on the endpoint, so a process that restarts at the same address gets the same
+    keys.
 
     Args:
         members: The members that may own keys.
@@ -83,9 +84,9 @@ class HashRing:
             proportion to that number. The weight is 1 if it is missing, negative or not a number, and a
             member with 0 owns nothing.
         zone: The metadata key of a member's failure domain, such as its rack; None for no zones.
-        identity: The metadata key of a name that replaces the endpoint in the draws, so that a replica keeps
-            its keys at a new address. A member whose name is missing or empty draws by its endpoint. Of
-            several members with one name, only one is in the ring: the oldest that has ``announce_age``, or
+        identity: The metadata key of a stable name to hash instead of the endpoint, so that a replica keeps
+            its keys when its address changes. If the name is missing or empty, the endpoint is used. If
+            several members share a name, only one is in the ring: the oldest that has ``announce_age``, or
             else the one with the lowest endpoint.
 
     Raises:
@@ -93,7 +94,7 @@ class HashRing:
     """
 
     identity: str | None = None  # also for the pickles and subclasses of earlier releases
-    """The metadata key of the members' names; None if they draw by their endpoints."""
+    """The metadata key of the members' names; None if their endpoints are hashed instead."""
     _why_empty = "the ring has no members"
 
     def __init__(
@@ -235,8 +236,8 @@ def moved_keys(
 ) -> dict[Key, tuple[Member | None, Member | None]]:
     """Return the keys whose owner has changed, each with its old and its new owner.
 
-    A process that was restarted at the same address is another owner: it has lost what it held in memory.
-    A member that was updated is the same one.
+    A process that restarted at the same address counts as a new owner, because it has lost its in-memory
+    data. An updated member counts as the same owner.
 
     Args:
         keys: The keys to look up in both rings.

@@ -26,19 +26,20 @@ class MemberState(StrEnum):
     """The current state of a member, as health probes, metrics and the agent report it."""
 
     JOINING = "joining"
-    """It has no view yet."""
+    """The member has no view yet."""
     HEALTHY = "healthy"
-    """It is in the view, and a majority of the voters agrees with it."""
+    """The member is in the view, and a majority of the voters agrees with it."""
     QUORUM_LOST = "quorum_lost"
-    """It does not reach a majority of the voters: the view may hold members that are gone."""
+    """The member cannot reach a majority of the voters, so its view may list failed members."""
     EVICTED = "evicted"
     """The cluster has removed the member, and it is joining again."""
     MERGING = "merging"
-    """It is moving to a higher-ranking cluster, which has admitted it."""
+    """The member is moving to a higher-ranking cluster, which has admitted it."""
     LEAVING = "leaving"
-    """It has begun to leave."""
+    """The member is leaving the cluster."""
     CLOSED = "closed"
-    """It has left, was closed, was evicted permanently, could not join again, or failed. This is final."""
+    """The member has left, was closed, was evicted permanently, could not rejoin, or failed. This is
+    final."""
 
     @property
     def is_ready(self) -> bool:
@@ -72,7 +73,7 @@ class MemberState(StrEnum):
 @public_value
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """A member's state and newest view, both of the same moment; see :attr:`rapid.Cluster.status`."""
+    """A consistent snapshot of a member's state and newest view; see :attr:`rapid.Cluster.status`."""
 
     state: MemberState
     """The current state."""
@@ -83,9 +84,9 @@ class MemberStatus:
     hung: bool = False
     """Whether the event loop of a singleton or of shards does not respond; ``reason`` names the context."""
     missing_voters: tuple[Endpoint, ...] = ()
-    """Up to 20 silent voters while the quorum is lost; ``reason`` says how many of them are needed."""
+    """Up to 20 unresponsive voters while the quorum is lost; ``reason`` says how many are needed."""
     outranked_by: str | None = None
-    """The id of a related cluster that outranks this one, which then does no exclusive work."""
+    """The id of a related, higher-ranking cluster. While it is set, this cluster does no exclusive work."""
     network_degraded: bool = False
     """Whether most members that this one probes answer late, because of packet loss or overload. The member
     stays ready, and failures are detected later."""
@@ -93,19 +94,19 @@ class MemberStatus:
     """Stopped voters with ``state`` that are in no view but still count for the quorum; see
     :meth:`rapid.Cluster.release_seat`."""
     unreachable: tuple[Endpoint, ...] = ()
-    """Up to 20 members of the view to which this one's connections have failed for 8 probe intervals. One
-    broken link removes nobody, but calls that need it fail."""
+    """Up to 20 members of the view that this member has been unable to connect to for 8 probe intervals. A
+    single broken link does not evict a member, but calls over that link fail."""
     work_blocked: bool = False
-    """Whether this member has exclusive work or locks that cannot be served, although it has a quorum: its
-    cluster is outranked, or for 10 leases it got no lease or no call from the grantor, or it is a
-    new grantor that cannot reach all members. ``reason`` says which."""
+    """Whether this member's exclusive work or locks are blocked although it has a quorum. ``reason`` gives
+    the cause: a higher-ranking cluster exists; the member has had no lease, or no call from the lock server,
+    for 10 lease durations; or it is a new lock server and cannot reach all members."""
     sick: str | None = None
-    """Why this member fails its ``self_check``, also before a view shows it; otherwise None."""
+    """Why this member fails its ``self_check``, even before a view shows it; otherwise None."""
     health_check_differs: tuple[Endpoint, ...] = ()
-    """This member's observers that have a ``health_check`` while it has none, or the reverse."""
+    """The members that monitor this one and have a ``health_check`` while it has none, or vice versa."""
     tls_warnings: tuple[str, ...] = ()
-    """Human-readable warnings about a doubtful secret, new files that cannot be used, and the peers whose
-    secret or TLS differs. The member stays ready."""
+    """Human-readable warnings about a possibly weak secret, new files that cannot be used, and the peers
+    whose secret or TLS configuration differs. The member stays ready."""
 
     @property
     def is_ready(self) -> bool:

@@ -23,12 +23,12 @@ class FencingToken:
     Tokens of one cluster are ordered by ``version``. Those of different clusters have no order.
 
     Raises:
-        TokenError: The parts are not those of a view. Comparing the order of two clusters' tokens raises it
-            too.
+        TokenError: The cluster id or the version is not valid. Also raised when you order tokens of different
+            clusters.
     """
 
     cluster_id: str
-    """Hex, as in :class:`rapid.View`."""
+    """The cluster's id, in hex, as in :class:`rapid.View`."""
     version: int
     """The version of the view."""
 
@@ -101,7 +101,7 @@ class LockToken(FencingToken):
     """The token of one grant of a lock. One view has many, so compare whole tokens or their 32 bytes."""
 
     serial: int = 0
-    """Orders the grants within a version, from 1 on."""
+    """The sequence number of the acquisition within its version, starting at 1."""
 
     def __post_init__(self) -> None:
         FencingToken.__post_init__(self)

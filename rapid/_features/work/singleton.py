@@ -76,7 +76,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
             began: pass it to whatever ``run`` changes.
         role: Only members with this ``role`` in their metadata are eligible; see :meth:`View.leader`.
         where: Only members for which this returns True are eligible.
-        name: Each name has a leader of its own.
+        name: The name of the election. Each name has its own leader.
         stop_on_quorum_lost: Whether ``run`` is cancelled when the quorum is lost.
         retry: Seconds before ``run`` is called again after an exception, which is logged. The pause doubles
             with each failure, up to 32 times this value. With None, the exception cancels the context and is

@@ -164,7 +164,7 @@ def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
         seeds: The addresses, as ``host:port`` or endpoints.
 
     Raises:
-        EndpointError: A seed is not a valid address, has port 0, or stands for all addresses of a machine.
+        EndpointError: A seed is not a valid address, has port 0, or is a wildcard address.
     """
     return _StaticProvider(as_seeds(seeds))
 

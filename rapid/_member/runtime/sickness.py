@@ -26,28 +26,29 @@ CURED_AFTER = 60.0
 
 
 class SelfCheck:
-    """A check of this process with its timing, for the argument ``self_check`` of :class:`rapid.Cluster`.
+    """A health check of this process, with custom timing. Pass it as ``Cluster(self_check=...)``.
 
     Args:
-        function: Takes no arguments, and returns True while the process can do its work. Any other result
-            fails, as does an exception, whose text all members see. An async function runs on the event loop
-            that has started the member, and a plain one on a thread.
+        function: Takes no arguments, and returns True while the process can do its work. Any other result or
+            an exception is a failure. All members can see the exception's message. An async function runs on
+            the event loop that has started the member, and a plain one on a thread.
         interval: Seconds from the start of one check to the start of the next. After the first timeout of a
             healthy member, the next check starts ``timeout`` seconds early.
-        timeout: Seconds after which a call fails; half the interval by default. An async function is then
-            cancelled. A plain one cannot be, so the next check waits for it. That is still one failure.
+        timeout: Seconds after which a check fails; half the interval by default. An async function is then
+            cancelled. A plain function cannot be cancelled, so the next check waits for it; this counts as
+            one failure.
         failures: How many failures in a row make the member sick.
         passes: How many passes in a row make it healthy again.
-        hung_after: Seconds after its timeout at which a call counts as hung, so that the next may run beside
-            it; by default 5, or the interval if that is longer. A sick member waits at least 5 s, and twice
-            as long for each further hung call, up to 5 minutes.
+        hung_after: Seconds to wait for a timed-out check before it counts as hung and the next check may run
+            concurrently. The default is 5, or the interval if that is longer. A sick member waits at least 5
+            s, and twice as long for each further hung check, up to 5 minutes.
 
     Raises:
         SettingsError: An argument is out of range, or the function needs arguments.
     """
 
     hung_after: float = 5.0  # also for the pickles and subclasses of earlier releases
-    """Seconds for which a call that has timed out keeps the next from starting."""
+    """Seconds for which a timed-out check delays the next check."""
 
     def __init__(
         self,
@@ -70,9 +71,9 @@ class SelfCheck:
         self.timeout: float = self.interval / 2 if timeout is None else _require_positive("timeout", timeout)
         """Seconds that a check may take."""
         self.failures: int = failures
-        """The failures in a row that make the member sick."""
+        """The number of consecutive failures that make the member sick."""
         self.passes: int = passes
-        """The passes in a row that make it healthy again."""
+        """The number of consecutive passes that make the member healthy again."""
         if hung_after is None:
             hung_after = max(self.hung_after, self.interval)
         self.hung_after = require_finite_seconds("hung_after", hung_after)

@@ -28,34 +28,32 @@ Name = str | IPv4Address | IPv6Address
 class TLS:
     """Encryption and authentication between members: ``Cluster(..., tls=TLS.from_secret(secret))``.
 
-    The constructor takes PEM files instead of a secret. The certificate must name the host of the endpoint
-    that the others reach this member by, and be valid for a server and, with ``mutual``, for a client. The
-    files are checked whenever a connection is made, and read again when one has changed. New files that do
-    not fit together are logged and counted, and the last valid ones stay in use.
+    The constructor takes PEM files instead of a secret. The certificate must name this member's advertised
+    host. It must be valid for server authentication and, with ``mutual``, for client authentication. The
+    files are checked at each new connection, and reloaded if one has changed. If the new files do not match
+    each other, the error is logged and counted, and the last valid files stay in use.
 
     Raises:
-        TLSError: An option is not valid, or the files do not fit together. The error names the field.
+        TLSError: An option is not valid, or the files do not match each other. The error names the field.
     """
 
     ca: str | os.PathLike[str]
-    """The file of the authorities' certificates, one of which must have issued each peer's."""
+    """The path of the CA certificates. Each peer's certificate must be issued by one of these CAs."""
     certificate: str | os.PathLike[str]
-    """The file of this member's certificate, followed by any intermediate ones."""
+    """The path of this member's certificate, followed in the same file by any intermediate certificates."""
     key: str | os.PathLike[str]
-    """The file of its private key, not encrypted."""
+    """The path of the certificate's private key, which must not be encrypted."""
     mutual: bool = True
-    """Whether a peer that connects needs a certificate too. Without it, any process may join and send
-    alerts."""
+    """Whether connecting peers need a client certificate. If False, any process may join and send alerts."""
     verify_address: bool = False
     """Whether a peer's certificate must name the host of the endpoint that the peer claims. Without it, one
     member can send messages in the name of another."""
     server_name: str | None = None
-    """The one name that every member's certificate has; it is checked in place of the host that was
-    dialled."""
+    """A name shared by all members' certificates, which is verified instead of the peer's host."""
 
     @property
     def uses_secret(self) -> bool:
-        """Whether the certificates are derived from a secret. The three paths name no files then."""
+        """Whether the certificates are derived from a secret. If so, the three paths are not real files."""
         return isinstance(self, SecretTLS)
 
     def __post_init__(self) -> None:
@@ -89,14 +87,15 @@ class TLS:
 
     @staticmethod
     def from_secret(secret: str | bytes, *also_accepted: str | bytes) -> TLS:
-        """Return mutual TLS between all processes that know a secret. Needs the extra ``tls``.
+        """Configure mutual TLS between all processes that share a secret. Requires the ``tls`` extra.
 
-        The member derives an authority from ``secret``, and issues itself a certificate that never expires.
-        The keys stay in memory.
+        The member derives a certificate authority from ``secret``, and issues itself a certificate that never
+        expires. The keys stay in memory.
 
         Args:
-            secret: At least 32 random characters or bytes, as from ``openssl rand -hex 32``. Text is read as
-                ``RAPID_SECRET`` is: spaces around it do not matter, and further secrets may follow a comma.
+            secret: At least 32 random characters or bytes, for example from ``openssl rand -hex 32``. A
+                string is parsed like ``RAPID_SECRET``: surrounding spaces are ignored, and further secrets
+                may follow a comma.
             also_accepted: Other secrets that peers may use, during a rotation.
 
         Raises:
@@ -107,10 +106,10 @@ class TLS:
 
     @staticmethod
     def from_secret_file(path: str | os.PathLike[str]) -> TLS:
-        """Return :meth:`from_secret` for a file with one secret on each line; the member uses the first.
+        """Like :meth:`from_secret`, but read a file with one secret per line. The member uses the first.
 
-        The file is read again when it has changed, so a rotation needs no restart. If the new contents are
-        not valid, they are logged and counted, and the previous secrets stay in use.
+        The file is reloaded when it changes, so a rotation needs no restart. If the new contents are not
+        valid, the error is logged and counted, and the previous secrets stay in use.
 
         Raises:
             TLSError: The file cannot be read, or a secret is weak.
@@ -125,10 +124,10 @@ class TLS:
     def from_environment(*, required: bool) -> TLS | None: ...
     @staticmethod
     def from_environment(*, required: bool = True) -> TLS | None:
-        """Return :meth:`from_secret` for ``RAPID_SECRET``, or for the file in ``RAPID_SECRET_FILE``.
+        """Like :meth:`from_secret`, but read ``RAPID_SECRET`` or the file named by ``RAPID_SECRET_FILE``.
 
         Args:
-            required: Whether it is an error if neither variable is set. Otherwise the result is None then.
+            required: Whether to raise an error if neither variable is set. If False, return None instead.
 
         Raises:
             TLSError: Both variables are set, or the secret is missing, empty or weak.
