@@ -15,11 +15,11 @@ if TYPE_CHECKING:
 
 
 class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
-    """Lock any name: ``with blocking.locks(cluster) as locks, locks.hold("user:42") as held:``.
+    """Distributed locks: ``with blocking.locks(cluster) as locks, locks.hold("user:42") as held:``.
 
     This is :class:`rapid.locks` for threads, with the same arguments and errors. A thread cannot be
     cancelled, so the body must end soon after ``held.stop`` is set. Call ``held.check()`` before a step that
-    cannot be undone. A body that was told to stop ends with :class:`LeaseLost`.
+    cannot be undone. A body that was told to stop raises :class:`LeaseLost`.
     """
 
     def __init__(self, cluster: Cluster, name: str = "") -> None:

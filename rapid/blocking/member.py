@@ -49,8 +49,8 @@ Result = TypeVar("Result")
 class Cluster:
     """This process as a member of a cluster, with blocking methods that any thread may call.
 
-    It has the arguments and the behaviour of :class:`rapid.Cluster`, but its calls block until they
-    are done; Ctrl-C interrupts them. ``health_check`` and a function that gives ``seeds`` must still be async
+    It has the arguments and the behaviour of :class:`rapid.Cluster`, but its calls block until they are done;
+    Ctrl-C interrupts them. ``health_check`` and a function that returns ``seeds`` must still be async
     functions: they run on the library's thread. So does ``self_check`` if it is async.
 
     Calls that block raise :class:`StateError` on a thread that runs an event loop, because they would block
@@ -291,7 +291,7 @@ class Cluster:
         updated: Callable[[Member], object] | None = None,
         batch: Callable[[ViewChange], object] | None = None,
     ) -> Callable[[], None]:
-        """As :meth:`rapid.Cluster.watch`, with plain functions. They share one thread of their own."""
+        """As :meth:`rapid.Cluster.watch`, with plain functions. They run on one dedicated thread."""
         differences = Differences(joined, removed, updated, batch, plain=True)
         return self._subscribe(differences.list_calls, self._cluster._watches)
 
@@ -397,13 +397,13 @@ def _find_deadline(timeout: float | None) -> float:
 
 
 class Changes(Reader):
-    """An iterator over changes, in order, that waits for each; for one thread at a time.
+    """A blocking iterator over changes, in order. Use it from one thread at a time.
 
     Up to 1024 changes are kept for a slow reader. When there are more, all of them are replaced by one
-    :class:`ViewGap` with the newest view, and more changes follow that. The
-    iteration ends when the member is closed, or with :meth:`close`, which any thread may call; it
-    raises :class:`StateError` when the member failed, and after a fork, and :class:`WaitTimeout` when no
-    change has come within the timeout, if there is one.
+    :class:`ViewGap` with the newest view, and more changes follow that. The iteration ends when the member is
+    closed, or with :meth:`close`, which any thread may call. The iterator raises :class:`StateError` if the
+    member has failed or the process has forked, and :class:`WaitTimeout` if a timeout is set and no change
+    arrives in time.
     """
 
     def __init__(self, of: cluster.Cluster, timeout: float | None = None) -> None:

@@ -18,9 +18,9 @@ Result = TypeVar("Result")
 class messages:  # noqa: N801 - it reads like a function: with blocking.messages(...)
     """Exchange messages with other members: ``with blocking.messages(cluster, "cache", handle) as peers:``.
 
-    This is :class:`rapid.messages` for threads, with the same arguments and promises. ``handle`` and
-    ``missed`` are plain functions. Each call of them has a thread of its own, so protect shared state with a
-    lock. One sender's published messages are handled one after the other.
+    This is :class:`rapid.messages` for threads, with the same arguments and guarantees. ``handle`` and
+    ``missed`` are plain functions. Each call runs on its own thread, so protect shared state with a lock. One
+    sender's published messages are handled one after the other.
     """
 
     def __init__(

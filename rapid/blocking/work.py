@@ -77,28 +77,28 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
 
     Args:
         cluster: The member, which must have started when the context is entered.
-        run: The function, with the token of the view in which the call began, and a ``threading.Event``.
-        role: As for :class:`rapid.singleton`. So are the arguments below.
+        run: The function to run. It receives the token of the view in which the call began, and a
+            ``threading.Event``.
+        role: See :class:`rapid.singleton` for this argument and the following ones.
         where: Only members for which this returns True are eligible. It is called on the thread of the
             context.
         name: The name of the election. Each name has its own leader.
         stop_on_quorum_lost: Whether ``stop`` is set when the quorum is lost.
-        retry: Seconds after which ``run`` is called again when it has raised, doubling with each failure up
-            to 32 times this value. With None it is not called again, and the context raises the error at its
-            end.
+        retry: Seconds before ``run`` is retried after an exception. The delay doubles with each failure, up
+            to 32 times this value. With None there is no retry, and the context raises the exception on exit.
         grace: Seconds that ``run`` may take to return once ``stop`` is set. With ``exclusive`` it has until
             the lease ends.
-        exclusive: Whether ``run`` begins only when it runs nowhere else.
+        exclusive: Whether to guarantee that ``run`` runs on at most one member.
         handle: ``handle(payload, token) -> bytes`` answers :meth:`call`, on a thread for each call.
-        drain: A function with the arguments of ``run``, which is called before ``stop`` of ``run`` is set.
+        drain: Takes the same arguments as ``run``, and is called before ``run`` is told to stop.
         save: ``save() -> bytes`` returns the state for the next owner.
         restore: ``restore(state)`` runs before ``run`` and any call.
         handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets the same time again.
         move_after: The number of failures in a row after which the work moves to another member.
         hung_after: As for :class:`rapid.shards`. It watches the thread of the context, not the functions.
         move_when_hung: Whether the work moves to other members after such a hang.
-        successor_timeout: Seconds for which saved state waits when no other member has entered the context.
-        oldest: Whether the eligible member that joined first leads, so that no joiner displaces it.
+        successor_timeout: Seconds to keep saved state while no other member has entered the context.
+        oldest: Whether to pick the eligible member that joined first, so that no new member displaces it.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -158,7 +158,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
 
     @property
     def token(self) -> FencingToken | None:
-        """The token that ``run`` was called with; None while it does not run."""
+        """The token that ``run`` was called with; None while it is not running."""
         return self._singleton.token
 
     def owner(self) -> Member | None:
@@ -174,9 +174,9 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
     """Run a function for each shard that this member owns: ``with blocking.shards(cluster, names, run):``.
 
     This is :class:`rapid.shards` for threads: for each shard, ``run(shard, token, stop)`` is called on a
-    thread of its own, by the same rules. **No two members ever run it for the same shard at the same time**,
-    as long as ``run`` returns soon after ``stop`` is set. A function that still runs when the lease has ended
-    is logged and counted in ``stats`` as ``exclusive_overruns``::
+    thread of its own, by the same rules. **Each shard runs on at most one member**, as long as ``run``
+    returns soon after ``stop`` is set. A function that is still running after the lease expires is logged and
+    counted in ``stats`` as ``exclusive_overruns``::
 
         def run(shard: str, token: rapid.FencingToken, stop: threading.Event) -> None:
             while not stop.wait(1.0):
@@ -188,24 +188,24 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
         cluster: The member, which must have started when the context is entered.
         names: The shards, their number, or the async function that places them, as for
             :class:`rapid.shards`.
-        run: The function, with a shard, the token of the newest view, and a ``threading.Event``.
-        name: As for :class:`rapid.shards`. So are the arguments below.
+        run: The function to run. It receives a shard, the newest view's token and a ``threading.Event``.
+        name: See :class:`rapid.shards` for this argument and the following ones.
         ring: Returns the ring of a view. It is called on the thread of the context.
-        even: Whether the members' numbers of shards differ by at most one.
+        even: Whether to balance shards so that the counts per member differ by at most one.
         handle: ``handle(shard, payload, token) -> bytes`` answers :meth:`call`. Each call has a thread of its
             own, so protect shared state with a lock.
-        drain: A function with the same arguments. It is called on another thread, and the ``stop`` of ``run``
-            is set only after it has returned. Its own ``stop`` is set after ``handoff_timeout``.
+        drain: Takes the same arguments as ``run``, and is called on another thread. ``run`` is told to stop
+            only after ``drain`` returns. The ``stop`` event of ``drain`` is set after ``handoff_timeout``.
         save: ``save(shard) -> bytes`` returns the state for the next owner.
         restore: ``restore(shard, state)`` runs before ``run`` and any call.
         handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets the same time again.
-        retry: Seconds after which ``run`` is called again when it has raised, doubling with each failure up
-            to 32 times this value. With None it is not called again, all shards end, and the context raises
-            the error at its end.
+        retry: Seconds before ``run`` is retried after an exception. The delay doubles with each failure, up
+            to 32 times this value. With None there is no retry: all shards stop, and the context raises the
+            exception on exit.
         move_after: The number of failures in a row after which the work moves to another member.
         hung_after: As for :class:`rapid.shards`. It watches the thread of the context, not the functions.
         move_when_hung: Whether the work moves to other members after such a hang.
-        successor_timeout: Seconds for which saved state waits when no other member has entered the context.
+        successor_timeout: Seconds to keep saved state while no other member has entered the context.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -259,7 +259,7 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
 
     @property
     def running(self) -> tuple[Key, ...]:
-        """The shards for which ``run`` runs here."""
+        """The shards that are running on this member."""
         return self._shards.running
 
     def owner(self, shard: Key) -> Member | None:
@@ -283,11 +283,11 @@ def on_thread(name: str, function: Callable[..., object] | None, *, stops: bool 
 
 
 class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with blocking.schedule(...)
-    """Start a job once in the cluster for each tick: ``with blocking.schedule(cluster, job, every=60):``.
+    """Run a periodic job on one member: ``with blocking.schedule(cluster, job, every=60):``.
 
     This is :class:`rapid.schedule` for threads, with the same arguments. ``job(tick, token)`` is called on a
-    thread of its own. A job that takes long should accept a third argument, ``stop``: a ``threading.Event``
-    that is set when the job must return because its lease, ``timeout`` or ``handoff_timeout`` ends.
+    thread of its own. A long-running job should accept a third argument, ``stop``: a ``threading.Event`` that
+    is set when the job must return because its lease, ``timeout`` or ``handoff_timeout`` ends.
     """
 
     def __init__(

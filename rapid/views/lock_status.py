@@ -21,4 +21,4 @@ class LockStatus:
     token: str | None
     """The text of the :class:`LockToken`; None while the request waits."""
     seconds: float
-    """The time since the grant or, while it waits, since the request."""
+    """Seconds since the lock was acquired or, for a waiting request, since it was requested."""

@@ -13,23 +13,23 @@ SAMPLE = 100
 @public_value
 @dataclass(frozen=True, slots=True)
 class WorkStatus:
-    """One singleton or one ``rapid.shards`` context on one member; see :attr:`rapid.Cluster.work`."""
+    """The status of a singleton or a ``rapid.shards`` context on a member; see :attr:`rapid.Cluster.work`."""
 
     kind: str
-    """``"shards"``, ``"singleton"`` or ``"locks"``. Of locks, ``items`` and ``owned`` count this member's
+    """``"shards"``, ``"singleton"`` or ``"locks"``. For locks, ``items`` and ``owned`` count this member's
     requests, and ``running`` the granted ones."""
     name: str
     """The name of the context."""
     items: int
     """The number of items in the whole cluster: 1 for a singleton."""
     owned: int
-    """The number of items that the view gives to this member."""
+    """The number of items that the view assigns to this member."""
     running: int
     """The number of items that run on this member."""
     sample: tuple[str, ...]
     """The first 100 of the running items, as text."""
     unassigned: int
-    """The number of items that the view gives to no member."""
+    """The number of items that the view assigns to no member."""
     failing: int
     """The number of items whose function has just failed on this member."""
     hung: bool

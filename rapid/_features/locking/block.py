@@ -22,15 +22,15 @@ from rapid.errors import SettingsError
 
 
 class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(...)
-    """Lock any name among the members that are in this context::
+    """Named distributed locks, shared by the members that have entered this context manager::
 
         async with rapid.locks(cluster) as locks:
             async with locks.hold(f"refresh:{user}", timeout=5) as held:
                 await refresh(user, held.token)
 
-    A lock lasts while its holder's lease does, even if other members fail. Keep the context open for the
-    life of the member: entering and exiting it each cost a view change, but acquiring a lock does not. When
-    it exits or the member closes, the tasks that hold locks are cancelled and awaited.
+    A lock stays held while its holder's lease is valid, even if other members fail. Keep the context open for
+    the life of the member: entering and exiting it each cost a view change, but acquiring a lock does not.
+    When the context exits or the member closes, the tasks that hold locks are cancelled and awaited.
 
     Args:
         cluster: The member, which must have started when the context is entered.
@@ -73,19 +73,19 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         cancel_tasks: bool = False,
         cleanup_timeout: Duration | None = None,
     ) -> AbstractAsyncContextManager[HeldLock]:
-        """Wait for a lock, in the order of arrival, and hold it for an ``async with``. It is not reentrant.
+        """Acquire a lock for an ``async with`` block. Waiters are served in order. Locks are not reentrant.
 
         Args:
-            name: Any text of at most 255 bytes.
-            timeout: Seconds to wait; None for no timeout. With 0 or less, it asks once and does not wait for
-                a holder to release the lock.
+            name: The name of the lock, at most 255 bytes.
+            timeout: Seconds to wait; None for no timeout. With 0 or less, try once and do not wait for a
+                holder to release the lock.
             limit: The maximum number of simultaneous holders, including this one.
-            cancel_tasks: Whether the tasks that the body has started, and did not wait for, are cancelled
-                before the lock is released or lost, and after a loss also those that its timers create later.
-                By default they keep running.
-            cleanup_timeout: Seconds that the release waits for cancelled tasks, whatever they do. By default
-                it waits 5 minutes for a clean-up, but only briefly for a task that has swallowed its
-                cancellation. A cancelled body gets at least one lease duration plus 30 s.
+            cancel_tasks: Whether to cancel background tasks started in the block before the lock is released
+                or lost. After a loss, tasks that the block's timers create later are cancelled too. By
+                default they all keep running.
+            cleanup_timeout: Seconds to wait for any cancelled task before releasing the lock. By default the
+                release waits 5 minutes for a task that is cleaning up, but only briefly for a task that has
+                swallowed its cancellation. A cancelled body gets at least one lease duration plus 30 s.
 
         Raises:
             WaitTimeout: The lock was not granted in time. The request is withdrawn.
@@ -107,13 +107,13 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         cancel_tasks: bool = False,
         cleanup_timeout: Duration | None = None,
     ) -> AbstractAsyncContextManager[HeldLock | None]:
-        """Hold a lock if it is free, or yield None if it is not. Otherwise like :meth:`hold`."""
+        """Acquire a lock if it is free, or yield None if it is not. Otherwise like :meth:`hold`."""
         return self._hold(name, 0, limit, cancel_tasks, cleanup_timeout, optional=True)
 
     def hold_blocking(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
     ) -> AbstractContextManager[HeldLock]:
-        """Hold a lock of this context on a thread without an event loop; as :class:`rapid.blocking.locks`."""
+        """Acquire a lock from a thread without an event loop, as with :class:`rapid.blocking.locks`."""
         return cast("AbstractContextManager[HeldLock]", self._service.hold_on_thread(name, timeout, limit))
 
     @asynccontextmanager

@@ -43,7 +43,7 @@ WARN_AFTER = 5.0
 
 
 class HeldLock(Lease):
-    """A lock that this member holds. It is the :class:`Lease` on that lock, and invalid after the release."""
+    """A lock that this member holds. It is also a :class:`Lease`, which becomes invalid on release."""
 
     def __init__(self, name: str, token: LockToken, until: Callable[[], float], client: LeaseClient) -> None:
         super().__init__(until, client)
@@ -51,7 +51,8 @@ class HeldLock(Lease):
         self.name: str = name
         """The name of the lock."""
         self.stop: threading.Event = Stop(Lease(until, client))
-        """Is set shortly before the lock is lost. Threads cannot be cancelled, and must watch it."""
+        """An event that is set shortly before the lock is lost. Threads cannot be cancelled, so must check
+        it."""
 
     @property
     def token(self) -> LockToken:

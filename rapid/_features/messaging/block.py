@@ -56,7 +56,7 @@ _RESULT, _RAISED = b"\0", b"\1"
 _ANY_PROCESS = bytes(16)
 
 Handler = Callable[[Member, bytes], Awaitable[bytes | None] | bytes | None]
-"""Takes the sender and the payload of a message or a call. Its result answers a call."""
+"""Takes the sender and the payload of a message or a call. For a call, it returns the response."""
 
 
 def require_name(field: str, name: object, prefix: str = "") -> None:
@@ -67,7 +67,7 @@ def require_name(field: str, name: object, prefix: str = "") -> None:
 
 
 class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)
-    """Exchange messages with the members in a context of the same name. It needs no lease or quorum::
+    """Publish messages and send requests to the members on a topic. No lease or quorum is needed::
 
         async def handle(sender: rapid.Member, payload: bytes) -> None:
             cache.pop(payload, None)
@@ -82,17 +82,17 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     Args:
         cluster: The member, which must have started when the context is entered.
         name: The topic, of at most 255 bytes. A member can have only one open context with each name.
-        handle: ``handle(sender, payload)``, async or plain, gets each published message and each call. It
-            gets one sender's messages one after the other; other senders' messages and calls run
-            concurrently. Its result, bytes or None, is the response to a call. Without it the context only
-            sends.
-        missed: A function without arguments, async or plain. It is called when some of a sender's messages
-            were lost, after ``handle`` has raised for one, while a member is silent, when one is gone without
-            saying that it has sent everything, when two clusters merge, and when this member is evicted,
-            loses the quorum or is closed.
-        queue_limit: The maximum number of bytes that wait to be sent. The same limit applies to the bytes
-            that wait for ``handle``. Each message counts 128 bytes more than its payload. Beyond the limit
-            the oldest are dropped.
+        handle: ``handle(sender, payload)``, async or plain, receives each published message and each call.
+            Messages from one sender are handled sequentially; other senders' messages and calls run
+            concurrently. Its result, bytes or None, is the response to a call. Without a handler, this member
+            only sends.
+        missed: A function without arguments, async or plain, that is called whenever messages may have been
+            missed: when messages were lost, ``handle`` raised an exception for a message, a member is
+            unresponsive, a member is gone without confirming that it sent everything, or two clusters merge.
+            It is also called when this member is evicted, loses the quorum or is closed.
+        queue_limit: The maximum number of bytes queued for sending. The same limit applies to the bytes
+            queued for ``handle``. Each message counts 128 bytes more than its payload. Beyond the limit the
+            oldest are dropped.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -187,7 +187,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The listeners, in the order of the view. A member that has not answered yet counts as one."""
+        """The members that listen on this topic, in view order, including any that have not answered yet."""
         if not self._open:
             return ()
         peers, me = self._exchange.peers, self._cluster.endpoint
@@ -223,7 +223,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         return not self._exchange.find_behind()
 
     async def flush(self, timeout: Duration | None = 10.0) -> None:  # noqa: ASYNC109 - as in rapid.blocking
-        """Wait until each listener has received the messages so far, or is gone. It paces a fast publisher.
+        """Wait until each listener has received all messages so far, or is gone. Use it for backpressure.
 
         Raises:
             WaitTimeout: A listener has not confirmed them in time. They are still being sent.
@@ -280,7 +280,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         *,
         members: Iterable[Member] | None = None,
     ) -> dict[Member, bytes | CallError]:
-        """Call all listeners at once, and return the response or the :class:`CallError` of each.
+        """Call all listeners concurrently, and return the response or the :class:`CallError` of each.
 
         Args:
             payload: The request, of at most 64 MiB.

@@ -50,14 +50,15 @@ def read_clock() -> int:
 
 
 class schedule:  # noqa: N801 - it reads like a function: async with rapid.schedule(...)
-    """Start a job once in the cluster for each tick: ``async with rapid.schedule(cluster, job, every=60):``.
+    """Run a periodic job on one member: ``async with rapid.schedule(cluster, job, every=60):``.
 
-    One of the members that have entered the context calls ``job(tick, token)``, as exclusive work. Ticks run
-    one at a time and in order, also after a failover and when a job outlasts its period. The members agree on
-    each tick before it starts, which costs one view change, and a second one with ``at_least_once``.
+    At each scheduled time (a *tick*), one of the members that have entered the context calls
+    ``job(tick, token)``, as exclusive work. Ticks run one at a time and in order, even after a failover or
+    when a job outlasts its period. The members agree on each tick before it starts, which costs one view
+    change, and a second one with ``at_least_once``.
 
-    A job that raises is logged and counted as ``ticks_failed``, and its tick is not repeated. Exactly once
-    needs ``at_least_once`` and an idempotent job.
+    If a job raises an exception, it is logged and counted as ``ticks_failed``, and the tick is not retried.
+    For exactly-once effects, use ``at_least_once`` with an idempotent job.
 
     A duration is a number of seconds, a ``timedelta``, or text such as ``"5m"``.
 
@@ -70,8 +71,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         name: The name under which the cluster keeps the last tick; by default the name of ``job``. Each job
             needs its own.
         timezone: The time zone of ``cron`` and of the ticks that ``job`` gets: an IANA name or a ``tzinfo``.
-        max_lateness: How long after its time a tick is still started. Later ticks are logged and counted as
-            ``ticks_missed``.
+        max_lateness: How late a tick may start. Ticks that are later than this are skipped, logged and
+            counted as ``ticks_missed``.
         timeout: How long a job may run. It is then cancelled, and its tick has failed.
         at_least_once: Whether to repeat a tick, however late, when its member failed or lost its lease
             before the job ended. By default a tick starts at most once.
@@ -79,8 +80,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         where: Only members for which this returns True run the job.
         handoff_timeout: How long a running job gets to finish when the schedule moves or the context ends.
             It is cancelled afterwards.
-        cancel_tasks: Whether the tasks that jobs have started, and did not wait for, are cancelled when this
-            member's lease lapses or the schedule moves. By default they keep running, and are reported.
+        cancel_tasks: Whether to cancel background tasks started by jobs when this member's lease expires or
+            the schedule moves. By default they keep running, and are reported.
 
     Raises:
         SettingsError: An argument is not valid.

@@ -26,7 +26,7 @@ BUFFER = 1024
 """The most views that wait for their placement: as many as :class:`rapid.Changes` keeps."""
 
 Place = Callable[[View], Awaitable[Mapping[Key, str | Endpoint | None]]]
-"""Returns the member that has each item in a view, once it is known."""
+"""Takes a view and returns the owner of each shard, waiting until the placement is known."""
 
 
 class PlacedChanges(Generic[Key]):

@@ -29,48 +29,48 @@ COUNT_LIMIT = 1_000_000
 class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with rapid.shards(...)
     """Run functions for each shard that this member owns: ``async with rapid.shards(...) as block:``.
 
-    Each view gives each shard to one of the members that have entered a context of this name. The owner calls
-    ``restore``, then runs ``run`` and answers calls with ``handle``. **Each shard runs on at most one
-    member**, even when a member is cut off, stopped or slow, provided that the functions end when they are
-    cancelled and that clocks run at most 10 % fast or slow.
+    Each view assigns each shard to one of the members that have entered this context manager with the same
+    ``name``. The owner calls ``restore``, then runs ``run`` and answers calls with ``handle``. **Each shard
+    runs on at most one member**, even when a member is partitioned, paused or slow, provided that the
+    functions end when they are cancelled and that clocks run at most 10 % fast or slow.
 
-    In a planned move (a member joins, leaves or ends its context), the owner finishes the calls in
-    flight, awaits ``drain``, cancels ``run``, awaits ``save`` and passes the state on. When a member fails,
-    its shards begin elsewhere 1.1 leases after its removal, without state. A member that
-    cannot reach a majority cancels all functions before the others begin.
+    In a planned hand-off (a member joins, leaves or exits the context), the owner finishes the calls in
+    flight, awaits ``drain``, cancels ``run``, awaits ``save`` and sends the state to the next owner. If a
+    member fails, its shards restart elsewhere, without state, 1.1 times ``settings.lease`` after its removal.
+    A member that cannot reach a majority cancels all functions before other members take over.
 
-    All members must pass the same ``ring``, except for its ``identity``: where that differs, only the largest
-    group gets shards. A context with neither ``run`` nor ``handle`` owns no shards: it only looks up and
-    calls their owners.
+    All members must pass the same ``ring``, except for its ``identity``. If ``identity`` differs, only the
+    largest group of members that agree gets shards. A context with neither ``run`` nor ``handle`` owns no
+    shards: it only looks up and calls their owners.
 
     Args:
         cluster: The member, which must have started when the context is entered.
-        names: The shards, as strings, bytes, integers or tuples of these; or a number n, for the shards 0 to
-            n - 1; or an async function that returns the member of each shard in a view, such as
-            ``{"orders-1": "10.0.0.5:7400"}``. All members must get the same answer for the same view. Until
-            the answer comes, each member keeps its shards for as long as its lease lasts.
-        run: ``async def run(shard, token)`` does the work of a shard. The token is that of the newest view at
-            the call. If ``run`` returns, it is called again only after the member has lost and regained
-            either the shard or the quorum.
+        names: The shard names: strings, bytes, integers or tuples of these. A number n means shards 0 to n -
+            1. For custom placement, pass an async function that takes a view and returns each shard's owner,
+            such as ``{"orders-1": "10.0.0.5:7400"}``. It must return the same result on all members for the
+            same view. Until it returns, each member keeps its shards while its lease is valid.
+        run: ``async def run(shard, token)`` does the work of a shard. ``token`` is the fencing token of the
+            newest view when ``run`` starts. If ``run`` returns, it is called again only after the member has
+            lost and regained either the shard or the quorum.
         name: Identifies the context in the cluster. Contexts with different names are independent.
         ring: Returns the ring of a view, such as ``lambda view: view.ring(role="worker")``.
-        even: Whether the members' numbers of shards differ by at most one. Weights are ignored then, and a
-            change of members moves more shards.
+        even: Whether to balance shards so that the counts per member differ by at most one. This ignores
+            weights, and moves more shards when the membership changes.
         handle: ``async def handle(shard, payload: bytes, token) -> bytes`` answers :meth:`call`. Calls run
-            concurrently, also for one shard.
+            concurrently, even for the same shard.
         drain: ``async def drain(shard, token)`` finishes pending work while ``run`` still runs.
         save: ``async def save(shard) -> bytes`` returns the state for the next owner: at most 64 MiB.
         restore: ``async def restore(shard, state: bytes | None)`` runs before ``run`` and any call. The state
-            is what the directly preceding owner saved, or None. **This is not durability**: after a crash
-            the state is None.
+            comes from the immediately preceding owner's ``save``, or is None. **The state is not durable**:
+            after a crash it is None.
         handoff_timeout: Seconds that a moving shard has for its last calls and ``drain``, before they are
             cancelled. ``save`` and the transfer of the state then get the same time. The default is 10 s, or
             ``settings.lease`` if that is longer.
         retry: Seconds before ``run``, ``restore`` or the placement function is retried after an exception.
             The pause doubles with each failure, up to 32 times this value. With None, the exception cancels
             the context and is raised from it.
-        move_after: After this many failures in a row, the shard moves to another member, and stays away until
-            this context ends. With None, a failing shard never moves.
+        move_after: After this many consecutive failures, the shard moves to another member, and does not
+            return until this context exits. With None, a failing shard never moves.
         hung_after: Seconds for which the event loop may be blocked before the member reports a hang, and
             stops being ready.
         move_when_hung: Whether a hang also moves the shards to other members. The code that blocks the loop
@@ -78,15 +78,15 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         successor_timeout: Seconds for which the last owner of a shard keeps its saved state, waiting for
             another member to enter the context. Set it to keep state through a reload. By default the owner
             waits 1 s, and only if other members stay in the cluster.
-        cancel_tasks: Whether every task that the functions have started ends when the lease lapses or the
-            shard moves, and every task that their timers create later. By default only the tasks that they
-            wait for do, as in a task group. Other tasks keep running, because they may serve the whole
-            process, like those of a connection pool.
+        cancel_tasks: Whether to cancel all tasks started by your functions when the lease expires or the
+            shard moves, including tasks that their timers create later. By default only the tasks that they
+            await, as in a task group, are cancelled. Other tasks keep running, because they may serve the
+            whole process, like those of a connection pool.
 
     Raises:
         SettingsError: An argument is not valid.
         StateError: The context is entered before the member has started, a second time, or at the same time
-            as another context of its name.
+            as another context with the same name.
     """
 
     _successor_grace = SUCCESSOR_GRACE
@@ -158,14 +158,14 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
 
     @property
     def running(self) -> tuple[Key, ...]:
-        """The shards for which ``run`` runs here or, without ``run``, for which this member takes calls."""
+        """The shards that are running on this member or, without ``run``, for which it accepts calls."""
         terms = () if self._supervisor is None else self._supervisor.running()
         return tuple(dict.fromkeys(term.item for term in terms))
 
     def owner(self, shard: Key) -> Member | None:
-        """Return the member to which the newest view gives a shard; None when no member can take it.
+        """Return the shard's owner in the newest view, or None if no member is eligible.
 
-        All members that hold this view give the same answer. The owner may still wait for its predecessor.
+        The result is the same on all members with this view. The owner may still be awaiting the hand-off.
 
         Raises:
             PlacementError: The context has no such shard.
@@ -176,7 +176,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
     def shard_of(self, key: RingKey) -> Key:
         """Return the shard of a key: a str, bytes, an int, or a tuple of these.
 
-        The hash is fixed, and the order of ``names`` does not matter. Another set of shards remaps most keys.
+        The hash is fixed, and the order of ``names`` does not matter. Changing the set of shards remaps most
+        keys.
 
         Raises:
             PlacementError: The context has no shards.
@@ -200,16 +201,16 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         """Run ``handle`` on the owner of a shard, and return its response.
 
         If the shard is moving, the call waits and then goes to the new owner. A call that may have run is
-        never repeated.
+        never retried.
 
         Args:
             shard: The shard.
-            payload: The request. It and the response may have 64 MiB each.
+            payload: The request. Requests and responses are limited to 64 MiB each.
             timeout: Seconds to wait; None for no timeout.
 
         Raises:
-            NotExecuted: The handler did not run, so the call is safe to repeat. It is :class:`Overloaded`
-                when too many calls are in flight.
+            NotExecuted: The handler did not run, so the call is safe to retry. It is :class:`Overloaded` when
+                too many calls are in flight.
             OutcomeUnknown: The handler may have run.
             HandlerError: The handler raised an exception, or its response is too large.
             TypeError: The payload is not bytes, a bytearray or a memoryview.

@@ -55,25 +55,27 @@ def _without_item(function: Any) -> Any:
 class singleton(Block[str]):  # noqa: N801 - it reads like a function: async with rapid.singleton(...)
     """Run an async function on the leader only: ``async with rapid.singleton(cluster, run):``.
 
-    While this member is the leader of its newest view, the context runs ``run(token)`` as a task. That task
-    is cancelled as soon as the member cannot be sure that it leads: when another becomes the leader, when it
-    is evicted, leaves, is closed or moves to another cluster, when it has missed views, and when it loses its
-    quorum. ``run`` is called again when the member leads again. If ``run`` returns, it is not called again
-    until the member has lost and regained the lead.
+    While this member is the leader of its newest view, the context manager runs ``run(token)`` as a task. The
+    task is cancelled as soon as leadership is in doubt: when another member becomes the leader, or when this
+    member is evicted, leaves, is closed, moves to another cluster, misses views or loses its quorum. ``run``
+    is called again when the member regains leadership. If ``run`` returns, it is not called again until the
+    member has lost and regained leadership.
 
-    **Without ``exclusive``, it may run on two members for a while.** A leader that is cut off does not know
-    yet of the new one; only a resource that checks the token rejects its writes. With ``exclusive=True``
-    it runs on at most one member, chosen among those that have entered the context, and it can take calls and
-    hand off state like one shard of :class:`rapid.shards`. Use :meth:`owner` to find that member.
+    **Without ``exclusive``, the function may run on two members for a while.** A partitioned leader does not
+    know that it was replaced; only a resource that checks the token rejects its writes. With
+    ``exclusive=True`` it runs on at most one member, chosen among those that have entered the context, and it
+    can take calls and hand off state like one shard of :class:`rapid.shards`. Use :meth:`owner` to find that
+    member.
 
-    Within one process, two calls of ``run`` never overlap. Readers and subscribers of ``cluster`` get the
-    change that cancels ``run`` only after it has ended, or after ``grace`` seconds, so that they can rely on
-    the work having stopped. They do not wait for a hand-off, and ``cluster.view`` does not wait at all.
+    Within one process, two calls of ``run`` never overlap. If a change cancels ``run``, the iterators and
+    subscribers of ``cluster`` receive that change only after ``run`` has finished, or after ``grace``
+    seconds, so that they can rely on the work having stopped. They do not wait for a hand-off, and
+    ``cluster.view`` does not wait at all.
 
     Args:
         cluster: The member, which must have started when the context is entered.
         run: The async function. Its argument is the :class:`FencingToken` of the view in which the call
-            began: pass it to whatever ``run`` changes.
+            began: pass it to every resource that ``run`` writes to.
         role: Only members with this ``role`` in their metadata are eligible; see :meth:`View.leader`.
         where: Only members for which this returns True are eligible.
         name: The name of the election. Each name has its own leader.
@@ -83,8 +85,9 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
             raised from it.
         grace: Seconds that ``run`` may take to end once it is cancelled. With ``exclusive`` it has until the
             lease ends.
-        exclusive: Whether ``run`` begins only when it runs nowhere else. When the leader fails, the next one
-            begins 1.1 leases after its removal. All members must pass the same value.
+        exclusive: Whether to guarantee that ``run`` runs on at most one member. If the leader fails, the next
+            leader starts 1.1 times ``settings.lease`` after the removal. All members must pass the same
+            value.
         handle: ``async def handle(payload: bytes, token) -> bytes`` answers :meth:`call`. It needs
             ``exclusive``, as do ``drain``, ``save``, ``restore``, ``move_after`` and ``move_when_hung``.
         drain: ``async def drain(token)`` finishes pending work before a planned move. :class:`rapid.shards`
@@ -95,12 +98,13 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         move_after: The number of failures in a row after which the work moves to another member.
         hung_after: Seconds for which the event loop may be blocked before the member stops being ready.
         move_when_hung: Whether such a hang also moves the work to another member.
-        successor_timeout: Seconds for which saved state waits when no other member has entered the context.
-        cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses or
-            the singleton moves, and so are the tasks that their timers create later.
-        oldest: Whether the eligible member that joined first leads, so that no joiner displaces it. Entering
-            the context announces this member's age. With ``exclusive``, members may differ in this option,
-            as in a rollout: only the larger group is eligible, and on a tie the one without ``oldest``.
+        successor_timeout: Seconds to keep saved state while no other member has entered the context.
+        cancel_tasks: Whether to also cancel background tasks started by your functions when the lease expires
+            or the singleton moves, including tasks that their timers create later.
+        oldest: Whether the leader is the eligible member that joined first, so that no new member displaces
+            it. Entering the context announces this member's age. With ``exclusive``, members may differ in
+            this option, as in a rollout: only the larger group is eligible, and on a tie the one without
+            ``oldest``.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -178,12 +182,12 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
 
     @property
     def token(self) -> FencingToken | None:
-        """The token that ``run`` was called with; None while it does not run."""
+        """The token that ``run`` was called with; None while it is not running."""
         terms = () if self._supervisor is None else self._supervisor.running()
         return next((term.token for term in terms), None)
 
     def owner(self) -> Member | None:
-        """Return the member to which the newest view gives the work; None when no member is eligible."""
+        """Return the singleton's owner in the newest view, or None if no member is eligible."""
         return self._find_owner(self._job.name)
 
     async def call(

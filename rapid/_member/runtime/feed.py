@@ -301,7 +301,7 @@ class Reader:
 
 
 class Changes(Reader):
-    """An asynchronous iterator over changes, in order; for one reader, on one event loop at a time.
+    """An asynchronous iterator over changes, in order. Use it with one reader, on one event loop at a time.
 
     Up to 1024 changes are kept for a slow reader. When there are more, all of them are replaced by one
     :class:`ViewGap` with the newest view, and later changes follow it. The iteration ends when the member is

@@ -12,12 +12,13 @@ from rapid.overlay.member import Endpoint
 @public_value
 @dataclass(frozen=True, slots=True)
 class ScheduleStatus:
-    """The record of one schedule, and what the members do with it; see :meth:`rapid.Cluster.schedules`."""
+    """The status of one schedule in the cluster; see :meth:`rapid.Cluster.schedules`."""
 
     name: str
     """The name of the schedule."""
     rule: str | None
-    """The period, or the cron expression and its time zone. None after a reset or a write of 0.2.0."""
+    """The period, or the cron expression and its time zone. None after a reset or a write by version
+    0.2.0."""
     job: str | None
     """The module and the name of the function. None whenever ``rule`` is None."""
     done_until: datetime | None
@@ -29,6 +30,6 @@ class ScheduleStatus:
     running_on: Endpoint | None
     """The member on which the job runs at the moment."""
     hung: bool
-    """Whether that job keeps later ticks waiting for too long."""
+    """Whether the running job has delayed later ticks for too long."""
     problem: str | None
     """A human-readable description of any problem that needs an operator's attention."""

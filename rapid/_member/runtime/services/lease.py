@@ -22,11 +22,11 @@ POLL = 0.02
 
 
 class Lease:
-    """The permission to continue exclusive work. It never blocks, and can be used on any thread.
+    """A time-limited permission to do exclusive work. It never blocks, and can be used on any thread.
 
-    Each shard and exclusive singleton has its own lease, which ``cluster.lease`` returns inside that work. It
-    ends before another member may start the same work, and the library cancels the work in time. Check the
-    lease yourself before a step that cannot be undone, and in threads, which cannot be cancelled.
+    Each shard and exclusive singleton has its own lease, which ``cluster.lease`` returns inside that work.
+    The lease expires before another member may start the same work, and the library cancels the work in time.
+    Check the lease yourself before a step that cannot be undone, and in threads, which cannot be cancelled.
 
     Elsewhere ``cluster.lease`` is the member's lease. It is renewed while there is exclusive work, and inside
     ``with cluster.lease:``. A valid lease means that a majority has just confirmed this member's view, so a
@@ -44,8 +44,8 @@ class Lease:
         """When the lease ends, in seconds of ``CLOCK_BOOTTIME``, or ``CLOCK_MONOTONIC`` outside Linux.
 
         All processes of a host share that clock, so another process can enforce the deadline. Once you have
-        read this attribute, the next owner waits for the deadline even if a directory proves that this
-        process has died.
+        read this attribute, the next owner waits for the deadline even if :func:`rapid.discovery.directory`
+        proves that this process has died.
         """
         if self._client is not None:
             self._client.share_deadline()
@@ -76,12 +76,12 @@ class Lease:
             raise LeaseLost(problem)
 
     async def lost(self) -> None:
-        """Return when the lease is not valid."""
+        """Wait until the lease is no longer valid."""
         while left := self.remaining:  # noqa: ASYNC110 - a renewal moves the end, and nothing else does
             await asyncio.sleep(left)
 
     async def renewed(self) -> None:
-        """Return when :attr:`expires_at` has changed. Await it on the event loop of the work."""
+        """Wait until :attr:`expires_at` changes. Await this on the event loop that runs the work."""
         before = self._until()
         while self._until() == before:
             await self._wait_for_change()
