@@ -49,14 +49,14 @@ class Admin:
     ``rapid locks``, ``rapid force-new-cluster`` and the other commands accept its URL as ``--admin``.
 
     Anyone who can reach it can read the addresses and metadata of all members, and the names of shards and
-    locks. So make it reachable for operators only. It can be created before or after the member starts: its
-    history begins with the last 128 removals.
+    locks. Restrict access to operators. It can be created before or after the member starts: its history
+    begins with the last 128 removals.
 
     Args:
         cluster: The member, asynchronous or blocking. With None, it is the one that
             :func:`rapid.integrations.fastapi.lifespan` has started for the application.
-        token: The secret that commands must send as ``Authorization: Bearer TOKEN``. Without it, all
-            commands are refused, also on loopback.
+        token: The secret that commands must send as ``Authorization: Bearer TOKEN``. Without it, all commands
+            are refused, even on loopback.
 
     Raises:
         SettingsError: An argument is not valid. An empty token is refused, because it would protect nothing.

@@ -30,8 +30,9 @@ class Model:
     """A policy, compiled for the tables of a database.
 
     Args:
-        connection: A connection of :mod:`sqlite3`, or of psycopg 3 for PostgreSQL. The model only reads, anew
-            at each call. If the policy reads a SQLite view, the connection's authorizer is removed.
+        connection: A connection of :mod:`sqlite3`, or of psycopg 3 for PostgreSQL. The model never writes,
+            and rereads the tables at each call. If the policy reads a SQLite view, the connection's
+            authorizer is removed.
         policy: ``CREATE CONSTRAINT`` statements, separated by semicolons, or the :class:`pathlib.Path` of
             a file with them. They use SQLite's dialect with either database.
 

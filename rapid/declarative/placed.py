@@ -63,7 +63,7 @@ def read_items(db: Database, name: str, column: str) -> list[tuple[tuple[str | i
 
 
 class Placed(Generic[Key]):
-    """Gives a :class:`Placement` to the members: ``rapid.shards(cluster, Placed(path, "shards"), run)``.
+    """Assigns shards by a :class:`Placement`: ``rapid.shards(cluster, Placed(path, "shards"), run)``.
 
     Each row of the table is a shard. Its name is the primary key, as a tuple if the key has several columns.
     All members get the same answer for a view, whenever they ask. A member that finds no plan for 5 s logs a
@@ -72,7 +72,7 @@ class Placed(Generic[Key]):
     Args:
         path: The database that all members share: the path of a SQLite file, or a ``postgresql://`` URL.
         table: The table of shards. It has one decided column that refers to ``members``.
-        interval: Seconds between polls while a view is not placed; at least 0.1 with PostgreSQL.
+        interval: Seconds between polls while a view has no plan yet; at least 0.1 with PostgreSQL.
 
     Raises:
         SettingsError: ``interval`` is not above 0, or ``path`` is the URL of another kind of database.

@@ -107,8 +107,8 @@ class Placement:
     def keep(self, token: FencingToken, view: View) -> None:
         """Reuse the previous plan for a view, when there is no new one.
 
-        :class:`Placed` waits for the placement of each view, so without this call all work ends with the
-        leases. Items on departed members stay unassigned until the next view.
+        :class:`Placed` waits for the placement of each view, so without this call all work stops when the
+        leases expire. Items on departed members stay unassigned until the next view.
 
         Raises:
             Superseded: As for :meth:`place`.

@@ -32,7 +32,7 @@ except ModuleNotFoundError as missing:
 __all__ = ["MISSED", "RapidChannelLayer"]
 
 MISSED = "rapid.missed"
-"""A channel in this group gets ``{"type": "rapid.missed"}`` wherever it may have missed messages."""
+"""A channel in this group gets ``{"type": "rapid.missed"}`` whenever it may have missed messages."""
 _WARNING_INTERVAL = 10.0
 
 
@@ -48,7 +48,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
 
     A channel and its groups live in the process that has created it, and end with that process. Messages have
     the guarantees of :class:`rapid.messages`. A process without channels only sends, and never votes. Any
-    thread, event loop or forked child may send, which returns when the other workers have the message, or
+    thread, event loop or forked child may send. Sending returns when the other workers have the message, or
     after 2 s if one does not answer.
 
     Named channels, which ``runworker`` reads, would have to store messages: they raise
@@ -56,13 +56,14 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
 
     Args:
         directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
-        cluster: Instead of a directory, the application's member, a function that returns one, or the dotted
-            path of either. A member that has not started is started, and leaves with the layer.
+        cluster: An alternative to ``directory``: the application's member, a function that returns one, or
+            the dotted path of either. If the member has not started, the layer starts it and makes it leave
+            on closing.
         prefix: Layers with the same prefix share their groups.
         expiry: Seconds after which an unread message is dropped.
         group_expiry: Seconds after which a channel that nobody reads leaves its groups.
         capacity: The maximum number of unread messages of a channel.
-        channel_capacity: Other capacities, by glob patterns of channel names.
+        channel_capacity: Overrides of ``capacity``, keyed by glob patterns of channel names.
         confirm: Whether sending waits for the other workers, which takes a round trip. With False it only
             queues the message, so a crash or ``os._exit`` can lose it; the workers are then told that they
             may have missed messages.
@@ -74,7 +75,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
     """
 
     extensions = ("groups", "flush")
-    """The optional parts of Channels' specification that this layer has."""
+    """The optional parts of Channels' specification that this layer supports."""
 
     def __init__(
         self,
@@ -157,7 +158,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         self._queues.clear()
 
     async def close(self) -> None:
-        """Send the remaining messages, and leave. The end of the program does that too. Idempotent."""
+        """Send the remaining messages, and leave. This also happens at program exit. Idempotent."""
         await self._topic.close()
 
     async def lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:

@@ -38,9 +38,9 @@ KEY = "rapid_cluster"
 def lifespan(make: Callable[[], Cluster]) -> Callable[[Any], AbstractAsyncContextManager[dict[str, Cluster]]]:
     """Return a lifespan for ``FastAPI(lifespan=...)``: the member starts and leaves with the application.
 
-    The server accepts requests once :meth:`rapid.Cluster.start` has returned. An error there makes its start
-    fail, and so does SIGTERM or SIGINT during the join. The server ends when the others have agreed on the
-    departure, or when the leave times out.
+    The server accepts requests once :meth:`rapid.Cluster.start` has returned. Start-up fails if that call
+    raises an exception, or if SIGTERM or SIGINT arrives during the join. At shutdown, the server exits once
+    the cluster has confirmed the leave, or the leave has timed out.
 
     Args:
         make: Returns the :class:`rapid.Cluster`, which must not be started. It is called in the serving
@@ -149,7 +149,7 @@ class Version(BaseModel):
     """The identity of a view. All other responses of :func:`router` about a view have these fields too."""
 
     cluster_id: str
-    """The cluster, in hex."""
+    """The cluster's id, in hex."""
     version: int
     """The number of the view within its cluster."""
     digest: str
@@ -165,13 +165,13 @@ class Status(Version):
     """The state of the responding member, and the identity of its newest view."""
 
     state: MemberState
-    """The state, as :attr:`rapid.Cluster.status` has it."""
+    """The member's state, from :attr:`rapid.Cluster.status`."""
     reason: str | None
     """Why the member is not healthy, if that is known."""
     missing_voters: list[str] = []
-    """The silent voters while the quorum is lost."""
+    """The unresponsive voters while the quorum is lost."""
     outranked_by: str | None = None
-    """The id of a second cluster that outranks this one."""
+    """The id of a second, higher-ranking cluster."""
     network_degraded: bool = False
     """Whether most members that this one probes answer late."""
     seats: list[str] = []
@@ -192,7 +192,7 @@ class Member(BaseModel):
     node_id: str
     """The identity of its process, in hex."""
     votes: bool = True
-    """Whether it takes part in the agreement on views."""
+    """Whether it votes on view changes."""
     metadata: dict[str, str]
     """Its metadata."""
 
@@ -211,14 +211,14 @@ class Members(Version):
     """The members of one view, and its identity."""
 
     members: list[Member]
-    """All members, or those of the role that was asked for, in the order of the view."""
+    """All members, or those with the requested role, in view order."""
 
 
 class Leader(Version):
     """The leader of one view, and the identity of the view."""
 
     leader: Member
-    """The leader, for the role and the name that were asked for."""
+    """The leader for the requested role and name."""
     me: bool
     """Whether the responding member is the leader."""
 

@@ -1,4 +1,4 @@
-"""Spreads calls to a gRPC service over the members of the newest view. Needs no extra."""
+"""Load-balances calls to a gRPC service across the members of the newest view. Needs no extra."""
 
 from __future__ import annotations
 
@@ -177,10 +177,10 @@ class Call:
 class FollowingChannel(_ChannelMethods):
     """A channel to all members with a service: ``async with FollowingChannel(cluster, "grpc") as channel``.
 
-    Pass it to a stub in place of a :class:`grpc.aio.Channel`. The calls go to the members of the newest view
-    in turn. Members that are unreachable are skipped while others are reachable. Use :meth:`keyed` for calls
-    that belong to a key. Start the cluster first, and use the channel on the event loop on which it was
-    entered.
+    Pass it to a stub in place of a :class:`grpc.aio.Channel`. Calls are distributed round-robin across the
+    members of the newest view. Members that are unreachable are skipped while others are reachable. Use
+    :meth:`keyed` for calls that belong to a key. Start the cluster first, and use the channel on the event
+    loop on which it was entered.
 
     A call stays with its member once it has begun, and is never retried. When a member has failed but is not
     removed yet, the caller gets the error, and can repeat the call if that is safe. With
@@ -198,8 +198,8 @@ class FollowingChannel(_ChannelMethods):
         credentials: The credentials for the channels to the members. Without them the channels are insecure.
         options: The options for the channels to the members. Variables such as ``http_proxy`` are ignored
             unless ``("grpc.enable_http_proxy", 1)`` is among them.
-        grace: The seconds that a call may still take after its member was removed from the view. It then
-            fails with ``UNAVAILABLE``.
+        grace: Seconds that a call may continue after its member was removed from the view. It then fails with
+            ``UNAVAILABLE``.
 
     Raises:
         SettingsError: An argument is not valid.

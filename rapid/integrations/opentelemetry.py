@@ -35,11 +35,11 @@ Values = Callable[[], Iterable[Observation]]
 class Instrumentation:
     """Exports the metrics of one member, and a span for each of its view changes, until :meth:`close`.
 
-    Create it before :meth:`rapid.Cluster.start`. After that, a :class:`rapid.Cluster` accepts it only on a
+    Create it before :meth:`rapid.Cluster.start`. With an asynchronous cluster, creating it later requires a
     running event loop. Each span is a root span without a duration, at the time when this member was
     notified. There is no span for the first view.
 
-    Members may share a meter provider. From the second on, their metrics have the attribute
+    Members may share a meter provider. The metrics of all but the first member have the attribute
     ``rapid.instance``: 2, 3 and so on.
 
     Args:

@@ -29,11 +29,11 @@ CONTENT_TYPE: str = CONTENT_TYPE_LATEST
 class ClusterCollector(Collector):
     """Collects the metrics of one member: ``REGISTRY.register(ClusterCollector(cluster))``.
 
-    Its counters of changes begin at its creation, and do not count the first view. Create it before
-    :meth:`rapid.Cluster.start`. After that, a :class:`rapid.Cluster` accepts it only on a running event loop.
-    A registry accepts a single collector, so use another registry for a second member in the same process.
-    Once the member is closed, the metrics keep their last values. Raises :class:`rapid.StateError` after a
-    fork.
+    The change counters start when the collector is created, and do not count the first view. Create it before
+    :meth:`rapid.Cluster.start`. With an asynchronous cluster, creating it later requires a running event
+    loop. A registry accepts a single collector, so use another registry for a second member in the same
+    process. Once the member is closed, the metrics keep their last values. Raises :class:`rapid.StateError`
+    after a fork.
     """
 
     def __init__(self, cluster: AnyCluster) -> None:
@@ -94,7 +94,7 @@ class CounterCollector(Collector):
 def exposition(cluster: AnyCluster) -> Callable[[], bytes]:
     """Return a function that formats the metrics of one member as text, for your own HTTP endpoint.
 
-    It uses a separate registry. Call this at a time when you could create a :class:`ClusterCollector`.
+    It uses a separate registry. See :class:`ClusterCollector` for when you can call this function.
     """
     registry = CollectorRegistry()
     registry.register(ClusterCollector(cluster))

@@ -61,8 +61,8 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
 
     Args:
         directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
-        cluster: Instead of a directory, the application's member, or a function that returns one. A member
-            that has not started is started, and leaves with the manager.
+        cluster: An alternative to ``directory``: the application's member, or a function that returns one. If
+            the member has not started, the manager starts it and makes it leave on closing.
         channel: Servers with the same channel share their rooms.
         write_only: Whether this process only emits, as a script does.
         missed: A function without arguments, async or plain, that is called when the clients of this server

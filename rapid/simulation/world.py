@@ -58,10 +58,10 @@ class World:
     hold. A call with an invalid argument raises :class:`ScenarioError` and changes nothing.
 
     Args:
-        seed: Decides everything that is random.
+        seed: The random seed, which determines every random choice.
         settings: The settings of all members, unless :meth:`add` gives others.
         latency: The delays of messages, unless :meth:`link` gives others.
-        processors: What the work of members costs, and how many share a core. By default it takes no time.
+        processors: The CPU cost of members' work, and how many share a core. By default work takes no time.
         rejoin: Whether evicted members join again, unless :meth:`add` says otherwise.
         trace_limit: How many of the last events ``trace`` keeps as text.
         canary: Breaks an invariant on purpose, to test that the checks find it.
@@ -142,10 +142,10 @@ class World:
                 With an empty list each process founds a cluster.
             metadata: As for a :class:`rapid.Cluster`.
             votes: As for a :class:`rapid.Cluster`.
-            level: The level of the protocol that its processes speak; a lower one simulates an older version.
+            level: The protocol version of its processes; a lower one simulates an older release.
             durable: Whether its processes store their state, so that the next one there is the same member.
             settings: The world's by default.
-            rejoin: Whether an evicted process joins again; as the world says by default.
+            rejoin: Whether an evicted process rejoins; defaults to the world's setting.
             merge: As for a :class:`rapid.Cluster`.
             expected: As ``bootstrap_expect`` for a :class:`rapid.Cluster`.
             cluster_id: As for a :class:`rapid.Cluster`.
@@ -325,7 +325,7 @@ class World:
             self._executor.carry_out(process)
 
     def call(self, process: Process, action: Callable[[Node, float], object]) -> None:
-        """Have the application of a process call ``action(node, now)``, unless the process has ended."""
+        """Call ``action(node, now)`` as the application of a process, unless the process has ended."""
         if process.alive:
             action(process.node, process.clock(self.now))
             self._executor.carry_out(process)
@@ -537,7 +537,7 @@ class World:
         return self._population.host("member", member).processes
 
     def agreed(self) -> bool:
-        """Return whether all live processes have one view of exactly themselves, and no start is pending."""
+        """Return whether all live processes share a view that lists exactly them, and no start is pending."""
         return not self.starting and self._population.agreed()
 
     def has_quorum(self, configuration: Configuration) -> bool:

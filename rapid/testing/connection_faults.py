@@ -19,7 +19,7 @@ class ConnectionFaults(VirtualFaults):
     """The part of :class:`VirtualNetwork` that breaks some connections of a link, and leaves the others."""
 
     def firewall(self, source: Hosts, target: Hosts, *, reject: bool = False) -> ActiveFault:
-        """Stop new connections in one direction. Open connections and the other direction keep working.
+        """Block new connections in one direction. Open connections and the other direction keep working.
 
         Args:
             source: The hosts that cannot connect: a member, an address, a list of these, or None for all.
@@ -33,7 +33,7 @@ class ConnectionFaults(VirtualFaults):
         return self._impose("firewall", named, condition, text)
 
     def sever(self, source: Hosts = None, target: Hosts = None, *, both: bool = False) -> ActiveFault:
-        """Let open connections die silently, as when a NAT forgets them. New connections work.
+        """Drop open connections silently, as when a NAT forgets them. New connections work.
 
         Args:
             source: The hosts that have opened the connections, or None for all.
@@ -54,12 +54,12 @@ class ConnectionFaults(VirtualFaults):
     def limit_packets(
         self, source: Hosts = None, target: Hosts = None, *, size: int = 1400, both: bool = False
     ) -> ActiveFault:
-        """Lose large packets, as an MTU black hole does. A connection stalls at its first large frame.
+        """Drop large packets, as an MTU black hole does. A connection stalls at its first large frame.
 
         Args:
             source: The senders, or None for all hosts.
             target: The receivers, or None for all hosts.
-            size: The bytes of the largest frame that arrives.
+            size: The size of the largest frame that is delivered, in bytes.
             both: Whether the opposite direction loses them too.
         """
         require_whole("size", size, 1)
@@ -68,12 +68,12 @@ class ConnectionFaults(VirtualFaults):
         return self._impose("limit_packets", named, Condition(covers, {"largest_packet": size}), text)
 
     def balance(self, address: Located, members: Iterable[Located], *, in_turn: bool = False) -> ActiveFault:
-        """Pass each new connection to an address on to one of several hosts, as a Kubernetes Service does.
+        """Load-balance new connections to an address across several hosts, like a Kubernetes Service.
 
         Args:
             address: The balanced address, usually a new one from :meth:`address`.
-            members: The members or addresses behind it. One where nothing listens refuses its connections.
-            in_turn: Whether they are chosen in turn. Otherwise they are chosen at random.
+            members: The backends, as members or addresses. One that is not listening refuses connections.
+            in_turn: Whether to choose backends round-robin instead of at random.
         """
         require_bool("in_turn", in_turn)
         front, backends = self._host(address), self._require_hosts("members", members)
@@ -85,7 +85,7 @@ class ConnectionFaults(VirtualFaults):
         return self._impose("balance", [front], condition, text)
 
     def proxy(self, *members: Located) -> ActiveFault:
-        """Put a proxy before hosts, as a service mesh does, so that their ports never refuse a connection.
+        """Put a proxy in front of hosts, like a service mesh, so that they never refuse a connection.
 
         While the process behind it is dead, the proxy accepts each connection and closes it.
         """

@@ -32,8 +32,8 @@ class Fault:
     """For ``"cut"``, ``"firewall"``, ``"reject"``, ``"egress"`` and ``"mtu"``, the receivers that ``hosts``
     do not reach; None means all."""
     amount: float | None = None
-    """The fraction of ``"loss"``, the most seconds of ``"slow"``, the rate of ``"drift"``, the seconds of
-    ``"jump"``, or the bytes of ``"mtu"``."""
+    """The fraction for ``"loss"``, the maximum delay in seconds for ``"slow"``, the rate for ``"drift"``, the
+    seconds for ``"jump"``, or the bytes for ``"mtu"``."""
 
     def __post_init__(self) -> None:
         for name in ("at", "seconds"):
@@ -58,11 +58,11 @@ class ActiveFault:
         self.kind: str = kind
         """The method that began it, such as ``"crash"`` or ``"cut"``."""
         self.hosts: tuple[str, ...] = hosts
-        """The addresses that the call named."""
+        """The addresses that were passed to that method."""
         self.began: float = clock()
-        """The time of its beginning; in virtual time, by :attr:`VirtualNetwork.now`."""
+        """When the fault began. In virtual time, the clock is :attr:`VirtualNetwork.now`."""
         self.ended: float = inf
-        """The time of its end; ``inf`` while it lasts."""
+        """When the fault ended; ``inf`` while it is active."""
         self._clock, self._undo = clock, undo
 
     def end(self) -> None:

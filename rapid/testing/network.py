@@ -83,7 +83,7 @@ class Network:
     def address(self) -> str:
         """Return the address of a new host, as ``host:port``.
 
-        Any member that listens there is on this network, also one that your own code creates and closes.
+        Any member that listens there is on this network, including one that your own code creates and closes.
         """
         if self._closed:
             raise StateError("the network is closed; create a new one")
@@ -114,7 +114,7 @@ class Network:
         return started
 
     def partition(self, *sides: Located | Iterable[Located]) -> ActiveFault:
-        """Let members reach only those on their own side, until :meth:`heal` or the next partition.
+        """Split the network into isolated sides, until :meth:`heal` or the next partition.
 
         Messages across the partition are held back without an error, as TCP does.
 
@@ -134,7 +134,7 @@ class Network:
         return self._partition
 
     def heal(self) -> None:
-        """End the partition. Members that were evicted meanwhile join again by themselves."""
+        """End the partition. Members that were evicted meanwhile rejoin automatically."""
         self._divide({})
 
     async def crash(self, *members: Cluster) -> ActiveFault | None:
@@ -182,7 +182,7 @@ class Network:
         return map(repr, self._clusters)
 
     async def close(self) -> None:
-        """Close the members that this network has started, and give up its addresses. Idempotent."""
+        """Close the members that this network has started, and release its addresses. Idempotent."""
         self._closed = True
         self.heal()
         try:

@@ -41,8 +41,8 @@ def virtual(
     Args:
         test: The test, when the decorator is used without arguments.
         settings: The default settings of the members.
-        seeds: The number of seeds to run, starting at 0, or a list of seeds. ``pytest --rapid-seeds``
-            replaces them.
+        seeds: The number of random seeds to run, starting at 0, or a list of seeds. ``pytest --rapid-seeds``
+            overrides them.
         options: Further arguments of :class:`VirtualNetwork`.
     """
     if not isinstance(seeds, Iterable):

@@ -41,11 +41,11 @@ class VirtualFaults(VirtualHosts):
     # processes
 
     async def crash(self, *members: Located, silent: bool = False) -> ActiveFault:
-        """Kill processes: their tasks take no further step, and run no ``finally`` before the run has ended.
+        """Kill processes. Their tasks stop immediately, and no ``finally`` block runs until the run ends.
 
         Args:
             members: The members or addresses.
-            silent: Whether the hosts lose power. Otherwise their connections break and their ports refuse.
+            silent: Whether the hosts lose power. Otherwise their connections break and new ones are refused.
 
         Returns:
             The fault. Ending it restarts the programs, and retries until they have joined.
@@ -98,7 +98,7 @@ class VirtualFaults(VirtualHosts):
         """Start a member or program again with the same address, arguments, ``app`` and state file.
 
         Its process is killed first if it still runs. A member that was given no ``seeds`` finds all running
-        members, also those that restart with it.
+        members, including those that restart with it.
 
         Returns:
             The new member, or the :class:`Program`.
@@ -154,7 +154,7 @@ class VirtualFaults(VirtualHosts):
     # links
 
     def partition(self, *sides: Located | Iterable[Located]) -> ActiveFault:
-        """Let members reach only those on their own side; see :meth:`Network.partition`."""
+        """Partition the network; see :meth:`Network.partition`."""
         listed = [each_of(side) for side in sides]
         fault = super().partition(*listed)
         self.note("partition " + " | ".join(list_names(map(self._host, side)) for side in listed))
@@ -171,7 +171,7 @@ class VirtualFaults(VirtualHosts):
 
         Args:
             source: A member, an address, a list of these, or None for all present hosts.
-            target: The same.
+            target: The receivers, in the same form as ``source``.
         """
         sources, targets = self._hosts(source), self._hosts(target)
         self.note(text := f"cut from {list_names(sources)} to {list_names(targets)}")
@@ -180,7 +180,7 @@ class VirtualFaults(VirtualHosts):
         return self._impose("cut", named, condition, text)
 
     def heal(self) -> None:
-        """End the partition and all cuts. Latency, bandwidth, loss and faults of connections stay."""
+        """End the partition and all cuts. Latency, bandwidth, loss and connection faults remain."""
         self.note("heal")
         for fault, condition in self._cuts.items():
             if fault.ended == inf:
@@ -199,19 +199,19 @@ class VirtualFaults(VirtualHosts):
         loss: float | None = None,
         both: bool = False,
     ) -> ActiveFault:
-        """Set the latency, bandwidth or loss of one direction; without hosts, of all links, also later ones.
+        """Set the latency, bandwidth or loss in one direction; by default on all current and future links.
 
         Args:
             source: A member, an address, a list of these, or None for all hosts.
-            target: The same.
+            target: The receivers, in the same form as ``source``.
             latency: Seconds for one way, or a pair (minimum, maximum). Initially 0.2 to 1 ms.
             bandwidth: Bytes per second for each pair of hosts, shared by its connections. Initially ``inf``.
             loss: The fraction of packets that are lost, from 0 to 1. As in TCP, a lost packet is sent again
                 after a timeout that doubles from 0.2 s, and holds up the rest of its connection.
-            both: Whether the opposite direction gets the same.
+            both: Whether to apply the same values in the opposite direction.
 
         Returns:
-            The fault. After its end the links are as the other calls have set them.
+            The fault. Ending it restores the values that other calls have set.
         """
         bounds = None if latency is None else _read_latency(latency)
         if bandwidth is not None:
@@ -240,7 +240,7 @@ class VirtualFaults(VirtualHosts):
     # clocks
 
     def drift(self, member: Located, rate: float) -> ActiveFault:
-        """Let all clocks and timers of a host advance ``rate`` seconds in each true second, such as 1.01."""
+        """Make a host's clocks and timers run at ``rate`` times the true speed, such as 1.01."""
         require_positive("rate", rate)
         if rate == inf:
             raise SettingsError("rate", "expected a finite number, such as 1.01")

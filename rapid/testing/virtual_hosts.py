@@ -99,7 +99,7 @@ class VirtualHosts(Network):
         Args:
             main: Your program. ``main(address)`` runs in the host's process at each start, and its member
                 listens on that address. Its exception fails the run, and :meth:`stop` cancels it.
-            listen: An address of :meth:`address`; by default a new one.
+            listen: An address from :meth:`address`; by default a new one.
         """
         require_callable("main", main, "an async function that takes its address")
         return self._install(Program(self, self._address(self._host(listen or self.address())), main))
@@ -107,10 +107,10 @@ class VirtualHosts(Network):
     def remote(self, target: object) -> Any:
         """Put a fake database or service on a host of its own, and return a client with async methods.
 
-        Each call crosses the caller's links, so a partition holds a write back, and the write arrives after
-        the repair although its caller was cancelled meanwhile. Only a fencing token stops such a write. The
-        calls of one process arrive in order. Arguments and results are copied, and exceptions reach the
-        caller; an ``AssertionError`` also fails the run. Random faults spare the host itself.
+        Calls travel over the simulated network. A write that a partition delays arrives once the partition
+        heals, even if its caller was cancelled meanwhile. Only a fencing token stops such a write. The calls
+        of one process arrive in order. Arguments and results are copied, and exceptions reach the caller; an
+        ``AssertionError`` also fails the run. Random faults never hit the service's host.
 
         Args:
             target: An object with plain or async methods.
@@ -121,8 +121,8 @@ class VirtualHosts(Network):
     def spawn(self, member: Located, coroutine: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         """Run a coroutine in the process of a member or address, and return its task.
 
-        A crash ends the task without another step; it then counts as cancelled. After a crash this starts a
-        new process. The task begins without the caller's context variables.
+        A crash stops the task immediately, and it counts as cancelled. Calling this method after a crash
+        starts a new process. The task does not inherit the caller's context variables.
         """
         if not asyncio.iscoroutine(coroutine):
             raise SettingsError(
@@ -166,11 +166,11 @@ class VirtualHosts(Network):
         return self._host(member).process.read_status()
 
     def name(self, member: Located) -> str:
-        """Return what the timeline calls the host of a member: ``m1``, ``m2`` and so on."""
+        """Return the name of a member's host in the timeline: ``m1``, ``m2`` and so on."""
         return self._host(member).machine.name
 
     def timeline(self) -> str:
-        """Return the faults, notes and log events so far, one a line, with the true time and the host."""
+        """Return the faults, notes and log events so far, one per line, with the true time and the host."""
         return self._timeline.format(self._names())
 
     @property
@@ -180,7 +180,7 @@ class VirtualHosts(Network):
 
     @property
     def digest(self) -> str:
-        """A hash of the timeline and of the time and size of each frame. Equal runs have equal ones."""
+        """A hash of the timeline and of the time and size of each frame. Identical runs hash equally."""
         return self._timeline.digest()
 
     def _find_damping(self) -> float:

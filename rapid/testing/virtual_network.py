@@ -44,17 +44,20 @@ class VirtualNetwork(ConnectionFaults, Network):
     """Runs real members and your asyncio code on a virtual clock. The same seed gives the same run.
 
     Each address is a host with its own clocks and one process. A member, the contexts entered on it, its
-    ``app`` and the tasks of :meth:`spawn` belong to that process, and share its faults. No fault touches the
-    function that :meth:`run` runs. Use the methods within that function; in pytest, see :func:`virtual`.
+    ``app`` and the tasks of :meth:`spawn` belong to that process, and share its faults. Faults never affect
+    the function that you pass to :meth:`run`. Call the other methods from that function; in pytest, see
+    :func:`virtual`.
 
     Wherever a method takes a member, it also takes its address, or its name in the timeline.
 
     Args:
         settings: The default settings of its members; :meth:`rapid.Settings.lan` unless given.
-        seed: Decides the addresses, identities, delays, :attr:`random` and the module ``random``.
-        wall_clock: What all wall clocks read at the start.
+        seed: The random seed, which determines the addresses, identities, delays, :attr:`random` and the
+            module ``random``.
+        wall_clock: The initial time of all wall clocks.
         eager: Whether the application's tasks start eagerly. Needs Python 3.12.
-        time_limit: Virtual seconds after which the run fails, because members never run out of timers.
+        time_limit: Virtual seconds after which the run fails. Without a limit, the members' timers would keep
+            a stuck test running forever.
         strict: Whether an exception of a job, shard, handler or subscriber fails the run. The library itself
             only logs it.
         inline_threads: Whether a function for ``asyncio.to_thread()``, an executor or AnyIO's threads, such
@@ -116,15 +119,15 @@ class VirtualNetwork(ConnectionFaults, Network):
         """While a failure is shrunk, the faults for each call of :meth:`inject_faults`."""
 
     def run(self, main: Callable[[VirtualNetwork], Awaitable[Result]]) -> Result:
-        """Run ``main(network)`` to its end, kill all processes, and return its result. Call this once.
+        """Run ``main(network)`` to completion, kill all processes, and return its result. Call this once.
 
-        An exception of ``main``, of an ``app``, or one that no task handles ends the run. It is raised with
-        the seed and the timeline as a note. After :meth:`inject_faults`, ``main`` first runs again on new
-        networks with fewer faults, and the exception is that of the run with the fewest.
+        An exception in ``main`` or an ``app``, or an unhandled exception in a task, ends the run. It is
+        raised with the seed and the timeline as a note. After :meth:`inject_faults`, ``main`` is first rerun
+        on new networks with fewer faults, and the exception comes from the smallest failing run.
 
         Raises:
             LeftSimulation: Some code used a thread, a socket, a process, a signal or gRPC.
-            WaitTimeout: ``main`` has not returned within ``time_limit``, or waits for what cannot happen.
+            WaitTimeout: ``main`` has not returned within ``time_limit``, or is deadlocked.
         """
         __tracebackhide__ = True
         require_callable("main", main, "an async function that takes the network")
@@ -183,18 +186,18 @@ class VirtualNetwork(ConnectionFaults, Network):
     ) -> list[Fault]:
         """Inject random, overlapping faults for a time, end them all, and wait for the recovery.
 
-        Run the test's load in a task meanwhile. If the run fails, then or later, its report lists the fewest
-        of these faults with which it still fails.
+        Run the test's load in a task meanwhile. If the run fails, then or later, its report lists the
+        smallest set of faults that still causes a failure.
 
         Args:
             seconds: How long to inject faults.
-            kinds: Some of ``"crash"``, ``"power_off"``, ``"restart"`` (gracefully), ``"suspend"``,
-                ``"sleep"``, ``"block"``, ``"partition"``, ``"cut"``, ``"loss"``, ``"slow"``, ``"drift"`` and
-                ``"jump"``, which are the default, and of ``"firewall"``, ``"reject"``, ``"egress"``,
-                ``"sever"``, ``"mtu"``, ``"balance"`` and ``"proxy"``; or ``"all"``. A mapping gives each a
-                weight. A kind of your own is an async function of the victim's address and the fault's
-                seconds.
-            intensity: How many faults are in effect at once on average, unless the quorum forbids them.
+            kinds: The kinds of faults, or ``"all"``. The defaults are ``"crash"``, ``"power_off"``,
+                ``"restart"`` (gracefully), ``"suspend"``, ``"sleep"``, ``"block"``, ``"partition"``,
+                ``"cut"``, ``"loss"``, ``"slow"``, ``"drift"`` and ``"jump"``. The others are ``"firewall"``,
+                ``"reject"``, ``"egress"``, ``"sever"``, ``"mtu"``, ``"balance"`` and ``"proxy"``. Pass a
+                mapping to weight the kinds. A custom kind is an async function that takes the victim's
+                address and the duration in seconds.
+            intensity: The average number of simultaneous faults, as far as ``keep_quorum`` allows.
             longest: The maximum number of seconds that a fault lasts. Short faults are more frequent.
             keep_quorum: Whether a majority of the voters always stays healthy, and no member starts while
                 it is cut off. Without it the cluster may stop, or be replaced by a new one.

@@ -34,9 +34,10 @@ class WebServer(Program):
     """One replica of a web service, as :meth:`VirtualNetwork.serve` returns it.
 
     It is an ASGI application itself, for a client such as ``httpx.ASGITransport``. Each request runs in the
-    replica's present process, and no cut link hinders the client. As from a load balancer, the response is
-    503 while the replica is down, and 502 if it dies before its response. A stop waits for open requests, and
-    closes WebSockets with 1012. An exception of the application reaches the client's code.
+    replica's current process, and network faults do not affect the client. As with a load balancer, the
+    response is 503 while the replica is down, and 502 if it dies before its response. A graceful stop waits
+    for open requests, and closes WebSockets with 1012. An exception of the application reaches the client's
+    code.
     """
 
     def __init__(self, network: VirtualHosts, address: str, create: Callable[[], Application]) -> None:

@@ -114,13 +114,13 @@ class ShardMiddleware:
     them off before its shutdown. Add this middleware after any whose results the endpoints need: only the
     HTTP request travels to the owner, not the state or the context variables that outer middleware has set.
 
-    A request with a key runs under the owner's lease, and finds ``shard`` and ``fencing_token`` in
-    ``request.state``. Every request finds the context of :func:`rapid.shards` there as ``shards``. Responses
-    are buffered until the application returns, which includes background tasks. A response without a
-    ``Content-Length`` becomes a stream instead, if it has events that the request accepts, or once it
-    outgrows ``body_limit``.
+    A request with a key runs under the owner's lease, and has ``shard`` and ``fencing_token`` in
+    ``request.state``. In every request, ``request.state.shards`` is the :func:`rapid.shards` context.
+    Responses are buffered until the application returns, which includes background tasks. A response without
+    a ``Content-Length`` is streamed instead if it is an event stream that the request accepts, or once it
+    exceeds ``body_limit``.
 
-    A request that was not executed gets 503 and is safe to repeat. One whose outcome is unknown gets 504. The
+    A request that was not executed gets 503 and is safe to retry. One whose outcome is unknown gets 504. The
     header ``Rapid-Outcome`` marks both.
 
     WebSockets and streams are forwarded in both directions, with flow control. They are cancelled when their
@@ -132,27 +132,27 @@ class ShardMiddleware:
     Args:
         app: The ASGI application.
         key: A path with one placeholder, such as ``"/tenants/{tenant}"``, which also covers the paths below
-            it. The key follows the type that the route of Starlette or FastAPI gives it, so ``42`` and
-            ``042`` are one ``int``; for other frameworks write ``{tenant:int}``, ``:float`` or ``:uuid``. Or
-            a function that takes the ASGI scope and returns the key, or None. A request without a key is
-            served where it arrives.
+            it. The key is converted to the type that the Starlette or FastAPI route declares, so ``42`` and
+            ``042`` are the same ``int``; for other frameworks write ``{tenant:int}``, ``:float`` or
+            ``:uuid``. You can also pass a function that takes the ASGI scope and returns the key, or None. A
+            request without a key is served locally.
         shards: The number of shards, or their names. It must be equal on all replicas.
         name: The name of the context.
         run: Runs for each shard while this member owns it, as in :func:`rapid.shards`.
-        stream: A function that takes the ASGI scope and tells whether an HTTP request is a stream from its
-            start, whatever its response is; for example :func:`accepts_events`.
-        redirect: Whether a WebSocket or a stream is redirected with 307 where its owner has a server address
-            of its own, as the ``url`` in its metadata. A browser's WebSocket is forwarded in any case.
+        stream: A function that takes the ASGI scope and returns whether to stream an HTTP request from the
+            start, regardless of its response; for example :func:`accepts_events`.
+        redirect: Whether to redirect WebSockets and streams with 307 if the owner publishes its own server
+            address as ``url`` in its metadata. A browser's WebSocket is always forwarded.
         timeout: Seconds that a request may take, including the wait for a shard that is moving. A WebSocket
             or a stream waits this long for its owner.
         body_limit: The maximum number of bytes in the body of a request with a key (413 beyond it), and in a
             response that is not a stream.
         application: The name of the application. If members share a directory, an application with another
-            name is refused at start-up. Without a name, an application is refused unless it has a keyed
-            route, from the same package, in common with the running ones. So give a name when a deployment
-            renames all keyed routes.
-        legacy_keys: Whether a path gives the key that it gave in release 0.3.0, where ``/u/42.json`` and
-            ``/u/42`` were two keys. It must be equal on all replicas.
+            name is refused at start-up. Without a name, an application is refused unless it shares a keyed
+            route, from the same package, with the running applications. Set a name if a deployment renames
+            all keyed routes.
+        legacy_keys: Whether to derive keys from paths as in release 0.3.0, where ``/u/42.json`` and ``/u/42``
+            were two keys. It must be equal on all replicas.
         options: Further arguments of :func:`rapid.shards`, such as ``save``, ``restore`` and ``drain``.
 
     Raises:

@@ -57,7 +57,7 @@ _AUDITED = {
 
 
 class LeftSimulation(StateError):
-    """Code in virtual time used a thread, socket, process, signal or gRPC. The run fails in any case."""
+    """Code in virtual time used a thread, socket, process, signal or gRPC. The run fails even if caught."""
 
 
 def refuse(scheduler: Scheduler, what: str, how: str) -> NoReturn:
