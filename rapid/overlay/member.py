@@ -180,7 +180,7 @@ class Identifier(bytes):
 
 
 class NodeId(Identifier):
-    """The unique id of a member process. A restarted process gets a new id, unless it has a state file.
+    """The unique id of a member process. It changes at a restart, unless the member resumes a state file.
 
     87 bits are random. The others encode the protocol version of the process and whether it has a state file,
     like the version bits of a UUID. Members of all versions pass node ids on unchanged.

@@ -98,7 +98,7 @@ class FencingToken:
 @public_value
 @dataclass(frozen=True, slots=True)
 class LockToken(FencingToken):
-    """The token of one grant of a lock. One view has many, so compare whole tokens or their 32 bytes."""
+    """The fencing token of one lock acquisition. Versions repeat, so compare whole tokens (32 bytes)."""
 
     serial: int = 0
     """The sequence number of the acquisition within its version, starting at 1."""

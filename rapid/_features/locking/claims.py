@@ -51,8 +51,8 @@ class HeldLock(Lease):
         self.name: str = name
         """The name of the lock."""
         self.stop: threading.Event = Stop(Lease(until, client))
-        """An event that is set shortly before the lock is lost. Threads cannot be cancelled, so must check
-        it."""
+        """An event that is set shortly before the lock is lost. Check it in threads, which cannot be
+        cancelled."""
 
     @property
     def token(self) -> LockToken:
