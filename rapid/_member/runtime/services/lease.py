@@ -53,7 +53,7 @@ class Lease:
 
     @property
     def token(self) -> FencingToken | None:
-        """The fencing token of the work that holds this lease, as for ``restore``; None outside such work."""
+        """The fencing token of this lease's work, for example for ``restore``; None outside that work."""
         return None
 
     @property
