@@ -20,9 +20,10 @@ LONGEST_INTERVAL = 1.5
 """Longer intervals count as this many seconds there, because a view does not spread more slowly with them."""
 LONGEST_DELAY = 5.0
 """The limit of that delay, in intervals."""
-SLOW_START = 1000
-"""The number of new members above which a member connects to one subject at a time. Fewer finish the burst
-sooner than the root could ask for the reports of observers that have not connected."""
+SLOW_START = 500
+"""The number of new members above which a member connects to one subject at a time, because their view may
+still spread after ``LONGEST_DELAY``. Fewer finish the burst sooner than the root could ask for the reports of
+observers that have not connected."""
 ROUND_TRIPS = 40
 """A turn lasts so many times as long as its first probe has taken, which keeps the queues short."""
 

@@ -27,9 +27,16 @@ def list_gaps(bench):
     return [round(b - a, 6) for a, b in pairwise(bench.sent(subject)[0] for subject in bench.subjects)]
 
 
-@pytest.mark.parametrize(("joined", "rtt", "gap"), [(1000, 0.01, 0), (1001, 0.01, 0.4), (1001, 0.25, 1)])
+@pytest.mark.parametrize(("joined", "rtt", "gap"), [(500, 0.01, 0), (501, 0.01, 0.4), (1000, 0.25, 1)])
 def test_the_answers_set_the_pace_down_to_one_connection_per_interval(joined, rtt, gap):
     assert set(list_gaps(start(joined, rtt))) == {gap}
+
+
+@pytest.mark.parametrize("joined", range(100, 1101, 100))
+def test_no_burst_of_connections_begins_while_the_view_still_spreads(joined):
+    bench = start(joined, rtt=0.01)
+    is_burst = set(list_gaps(bench)) == {0}
+    assert not is_burst or bench.probes[0][0] >= slow_start.estimate_spread(joined, 1.0) - 1.0
 
 
 @pytest.mark.parametrize(("fault", "gap"), [("refuses_from", 0.04), ("silent_from", 1)])
