@@ -138,6 +138,10 @@ class Configuration:
         """
         return map(itemgetter(summary), self._pages)
 
+    def summarise_metadata(self, summary: Summary[_T]) -> list[_T]:
+        """Do the same as :meth:`summarise`, but skip the groups in which no member has metadata."""
+        return [page[summary] for page in self._pages if page.entries]
+
     @property
     def flaw(self) -> str | None:
         """Why no cluster can have this configuration; None when one can."""
@@ -177,7 +181,7 @@ class Configuration:
     @cached_property
     def has_packed_offers(self) -> bool:
         """Whether a member exceeds the metadata that members below ``LEVEL_0_3`` accept."""
-        return any(self.summarise(have_packed_offers))
+        return any(self.summarise_metadata(have_packed_offers))
 
     def write_problem(self, write: Value) -> str | None:
         """Return why this configuration cannot take a write, or None when it can."""

@@ -7,7 +7,6 @@ such as the digest, is computed again only for the touched pages.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from operator import attrgetter
 from typing import Any, TypeVar
 
 from rapid.overlay.member import Endpoint, Member
@@ -22,11 +21,13 @@ Summary = Callable[[tuple[Member, ...]], _T]
 class Page(dict[Summary[Any], Any]):
     """The members of one block of ring 0. ``page[summary]`` computes ``summary(page.members)`` once."""
 
-    __slots__ = ("block", "members")
+    __slots__ = ("block", "entries", "members")
 
     def __init__(self, block: Block, by_endpoint: Mapping[Endpoint, Member]) -> None:
         self.block = block
         self.members: tuple[Member, ...] = tuple(map(by_endpoint.__getitem__, block.endpoints))
+        self.entries: int = sum([len(member.metadata) for member in self.members])
+        """The number of entries in the metadata of all its members."""
 
     def __missing__(self, summary: Summary[_T]) -> _T:
         result = self[summary] = summary(self.members)
@@ -49,7 +50,6 @@ def make_pages(
             if len(ring.blocks) > 1:  # a single page is cheap enough to summarise on demand
                 for summary in summaries:
                     page[summary]
-                entries = sum(map(len, map(attrgetter("metadata"), page.members)))
-                yield (2 + len(summaries)) * len(page.members) + 2 * entries
+                yield (2 + len(summaries)) * len(page.members) + 2 * page.entries
         pages.append(page)
     return pages

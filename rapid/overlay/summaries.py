@@ -43,7 +43,7 @@ def have_packed_offers(members: Iterable[Member]) -> bool:
 
 
 def count_votes(members: tuple[Member, ...]) -> int:
-    return sum(map(attrgetter("votes"), members))
+    return len([member for member in members if member.votes])
 
 
 def index_voters(members: tuple[Member, ...]) -> dict[Endpoint, int]:

@@ -58,5 +58,10 @@ class NodeOptions:
         A busy observer delays the join for up to its ``busy_timeout``, for which this process takes its own.
         """
         timeout, may_cache = self.settings.join_timeout, self.witness_wait and not self.witness_is_current
-        is_default = timeout == Settings.lan().join_timeout and not is_given(self.settings, "join_timeout")
-        return (2 * timeout if may_cache and is_default else timeout) + self.settings.busy_timeout
+        if (
+            may_cache
+            and timeout == Settings.lan().join_timeout
+            and not is_given(self.settings, "join_timeout")
+        ):
+            timeout *= 2
+        return timeout + self.settings.busy_timeout

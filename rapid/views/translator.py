@@ -100,7 +100,7 @@ def _unmarked(member: Member) -> Member:
 
 
 def _unmark_all(members: tuple[Member, ...]) -> tuple[Member, ...]:
-    if _MARKS.isdisjoint(chain.from_iterable([member.metadata for member in members])):
+    if _MARKS.isdisjoint(chain.from_iterable([member.metadata for member in members if member.metadata])):
         return members
     return tuple(map(_unmarked, members))
 
@@ -119,7 +119,7 @@ def _find_stated_level(members: tuple[Member, ...]) -> int:
 def view_of(configuration: Configuration) -> View:
     """Return the view of a configuration, with the library's marks moved out of the members' metadata."""
     offers: dict[Endpoint, tuple[Offer, ...]] = {}
-    for found in filter(None, configuration.summarise(_find_offers)):
+    for found in filter(None, configuration.summarise_metadata(_find_offers)):
         offers |= found
     return View(
         str(configuration.cluster_id),
@@ -129,5 +129,5 @@ def view_of(configuration: Configuration) -> View:
         offers=offers,
         follows_offers=configuration.level >= LEVEL_0_2,
         agreed_values=configuration.values,
-        level=min(configuration.level, *configuration.summarise(_find_stated_level)),
+        level=min([configuration.level, *configuration.summarise_metadata(_find_stated_level)]),
     )

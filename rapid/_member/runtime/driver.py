@@ -458,7 +458,7 @@ class Driver:
         if core is None or view is None or core.epoch is None or core.epoch.quorum_lost:
             return None
         # clusters that were founded together merge only until their members have settled
-        if self._uses_lease or any(view.summarise(_any_offers)) or clock() < self._settles_at:
+        if self._uses_lease or any(view.summarise_metadata(_any_offers)) or clock() < self._settles_at:
             return None
         seconds = choose_reuse_time(self._options.settings, view.size, self._reuse_random)
         return Reuse(seconds, lambda address: self.transport.aliases.find_responder(address) in view)

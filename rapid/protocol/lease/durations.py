@@ -27,7 +27,7 @@ class Durations:
 
     def follow(self, configuration: Configuration, now: float) -> None:
         """Update the durations for the next configuration."""
-        announced = set[float]().union(*configuration.summarise(_find_leases))
+        announced = set[float]().union(*configuration.summarise_metadata(_find_leases))
         applies = announced and configuration.level >= LEVEL_0_2
         self.held = min(announced) if applies else self._own
         longest = max((self._own, *announced))

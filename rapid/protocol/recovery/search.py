@@ -121,7 +121,7 @@ class Search:
     def _has_offers(self) -> bool:
         mine = self._context.configuration
         if mine is not None and mine is not self._offered[0]:
-            self._offered = mine, any(mine.summarise(_any_offers))
+            self._offered = mine, any(mine.summarise_metadata(_any_offers))
         return self._offered[1]
 
     @property
