@@ -18,6 +18,7 @@ from rapid._tools.bench.progress import Progress
 _NETWORKS = {"ip": "iproute2", "nft": "nftables"}
 _PROGRAMS = {
     "faults": _NETWORKS,
+    "stability": _NETWORKS,
     "noise": _NETWORKS,
     "torchrun": _NETWORKS,
     "publish": {"redis-server": "redis-server"},
@@ -32,6 +33,8 @@ _WITH_PEERS = {
     "larger",
     "slowed",
     "faults",
+    "sizes",
+    "stability",
     "noise",
     "cold",
     "calls",

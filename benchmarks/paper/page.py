@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from statistics import median
 
@@ -33,6 +33,8 @@ _COMPARED = (
     ("idle member: PSS, MB", "idle", "pss_mb", 1.0),
     ("idle member: RSS, MB", "idle", "rss_mb", 1.0),
 )
+_HEADLINE = [row for row in _COMPARED if row[1] not in ("churn", "bootstrap-cold") and row[2] != "pss_mb"]
+_HEADLINE_SYSTEMS = [OURS[0], "memberlist", "kinship-raised", "zookeeper"]
 _FAULTS = {
     "loss-in": "80 % inbound loss",
     "loss-out": "80 % outbound loss",
@@ -76,19 +78,8 @@ def _plain_cells(results: Results) -> list[Figure]:
 
 
 def headline(results: Results) -> Table:
-    """Return the README's table, which repeats figures from the first column of :func:`peers`."""
-    table, ours = Table("Headline figures", ["quantity", "result"]), results.of("plain").where(system=OURS[0])
-    for nodes in ours.where(experiment="bootstrap").distinct("nodes"):
-        cells = _plain_cells(ours.where(nodes=nodes))
-        bootstrap, crash, views, cpu, traffic, memory = (cell.format() for cell in cells)
-        texts = {
-            f"warm bootstrap of {nodes}": f"{bootstrap} s",
-            "agreeing that a tenth were killed": f"{crash} s, {views} view change{'s' * (views != '1')}",
-            "an idle member": f"{cpu} % of a core, {traffic} kB/s, {memory} MB of PSS",
-        }
-        # the cells come from the same runs, which the caption must count once
-        table.rows += [[quantity, Figure([], cells[0].entries, text)] for quantity, text in texts.items()]
-    return table
+    """Return the README's table, which repeats rows of :func:`peers`."""
+    return _compare("Headline figures", results.of("plain", "peers"), _HEADLINE_SYSTEMS, _HEADLINE)
 
 
 def larger(results: Results) -> Table:
@@ -118,9 +109,11 @@ def slowed(results: Results) -> Table:
     return table
 
 
-def _compare(title: str, results: Results, systems: list[str]) -> Table:
+def _compare(
+    title: str, results: Results, systems: list[str], rows: Sequence[tuple[str, str, str, float]] = _COMPARED
+) -> Table:
     table = Table(title, ["experiment", *map(label, systems)])
-    for name, experiment, quantity, factor in _COMPARED:
+    for name, experiment, quantity, factor in rows:
         runs = results.where(experiment=experiment)
         # cells ignore the size, because a run that never reached this phase has the size of an earlier one
         for nodes in runs.distinct("nodes")[:1]:
@@ -146,12 +139,21 @@ def releases(results: Results) -> Table:
 
 def bootstrap(results: Results) -> Table:
     """Return the bootstrap at several sizes, for this version, the releases and kinship."""
-    runs = results.of("bootstrap").where(experiment="bootstrap")
+    return _tabulate_sizes("Warm bootstrap, s", results.of("bootstrap"))
+
+
+def sizes(results: Results) -> Table:
+    """Return the bootstrap of up to 1,000 members with default timers, for each system."""
+    return _tabulate_sizes("Warm bootstrap with 50 members in each process, s", results.of("sizes"))
+
+
+def _tabulate_sizes(title: str, results: Results) -> Table:
+    runs = results.where(experiment="bootstrap")
     systems = split(runs, "{system}")
-    table = Table("Warm bootstrap, s", ["members", *systems])
+    table = Table(title, ["members", *systems])
     for nodes in runs.distinct("nodes"):
         cells = (each.where(nodes=nodes).figure("bootstrap_seconds") for each in systems.values())
-        table.rows.append([str(nodes), *cells])
+        table.rows.append([f"{nodes:,}", *cells])
     return table
 
 
@@ -165,6 +167,18 @@ def faults(results: Results) -> Table:
     for name in (name for name in _FAULTS if name in runs.distinct("experiment")):
         cells = (runs.where(experiment=name, system=system).count_exact() for system in runs.list_systems())
         table.rows.append([_FAULTS[name], *cells])
+    return table
+
+
+def stability(results: Results) -> Table:
+    """Return the most view changes that a healthy member sees during a lasting fault."""
+    runs = results.of("stability")
+    rows = {text: runs.where(experiment=name) for name, text in _FAULTS.items()}
+    systems = [one for one in runs.list_systems() if runs.where(system=one).entries]
+    table = Table("View changes during a lasting fault", ["fault", *map(label, systems)])
+    table.method = "All systems run at once, which counts as others' CPU."
+    for text, each in rows.items():
+        table.rows.append([text, *(each.where(system=one).figure("fault_views") for one in systems)])
     return table
 
 
@@ -316,10 +330,12 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "headline": headline,
     "peers": peers,
     "bootstrap": bootstrap,
+    "sizes": sizes,
     "releases": releases,
     "larger": larger,
     "slowed": slowed,
     "faults": faults,
+    "stability": stability,
     "noise": noise,
     "exclusive": exclusive,
     "directory": directory,

@@ -19,7 +19,7 @@ from rapid._tools.bench.results import FAULTS
 OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
-RELEASES = ("rapid-0.6.0", "rapid-0.5.0")
+RELEASES = ("rapid-0.7.0", "rapid-0.6.0")
 """The last release comes first."""
 VOTERS = (0, 5)
 """0 means that all members vote."""
@@ -184,6 +184,19 @@ def _bootstrap(setup: Setup, number: int) -> Batches:
         yield [_bench(setup, "bootstrap", ["bootstrap"], peers, nodes, number, 2 + nodes / 7, settle=0.5)], 1
 
 
+def _list_compared(setup: Setup) -> list[str]:
+    """Return this library and the gossip libraries."""
+    return [OURS[0], *(peer for peer in setup.peers if peer.startswith(("memberlist", "kinship")))]
+
+
+def _sizes(setup: Setup, number: int) -> Batches:
+    here, peers = replace(setup, inventory=None), _list_compared(setup)  # it needs one machine
+    options = {"members-per-process": 50, "slow": 1, "settle": 0.5, "limit": 90}
+    for nodes in (6, 12) if setup.scale.is_small else (100, 250, 500, 1000):
+        chosen = peers[:1] if nodes > 500 and number > 3 else peers  # most of the others' runs time out there
+        yield [_bench(here, "sizes", ["bootstrap"], chosen, nodes, number, nodes / 12, **options)], 1
+
+
 def _releases(setup: Setup, number: int) -> Batches:
     yield [_bench(setup, "releases", ["lifecycle"], [OURS[0], *RELEASES], setup.scale.nodes, number, 45)], 1
 
@@ -236,10 +249,19 @@ def _faults(setup: Setup, number: int) -> Batches:
         yield steps, len(steps)
 
 
+def _stability(setup: Setup, number: int) -> Batches:
+    here, fault = replace(setup, inventory=None), setup.scale.fault if setup.scale.is_small else 600
+    # the systems share the machine, as in _faults
+    steps = [
+        _bench(here, "stability", [name], [peer], 10, number, fault + 20, fault=fault)
+        for name, peer in product(FAULTS, _list_compared(setup))
+    ]
+    yield steps, len(steps)
+
+
 def _noise(setup: Setup, number: int) -> Batches:
     scale, here = setup.scale, replace(setup, inventory=None)  # it needs one machine
-    peers = [OURS[0], *(peer for peer in setup.peers if peer.startswith(("memberlist", "kinship")))]
-    settle = 1.5 * scale.fault_settle
+    peers, settle = _list_compared(setup), 1.5 * scale.fault_settle
     seconds = scale.fault + 2 * settle + scale.faulty / 2
     for rate in NOISE:  # the systems share the machine, as in _faults
         steps = [
@@ -419,11 +441,13 @@ PARTS = {
     "plain": Part("bootstrap, idle, crash, freeze and restarts of a plain program", _plain),
     "peers": Part("the same for the other libraries", _peers),
     "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
+    "sizes": Part("bootstrap of 100 to 1,000 with default timers, with memberlist and kinship", _sizes),
     "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "slowed": Part("bootstrap and crash of 1,000 and 2,000 on one machine, with slowed timers", _slowed),
     "spread": Part("bootstrap with joiners that begin within 10 s, for the paper's table 1", _spread),
     "faults": Part("packet loss and flip-flop; needs root", _faults),
+    "stability": Part("view changes in ten minutes of those faults; needs root", _stability),
     "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),
     "calls": Part("latency and throughput of calls", _calls),

@@ -117,6 +117,8 @@ FIGURES = {
     "availability": Check("faults in virtual time", "make availability-tables", 2),
     "simulated": _paper("the paper's studies", "studies", 5),
     "peers": _paper("a plain program and other systems", "plain,peers,cold", 26),
+    "sizes": Check("the bootstrap by size", 'make paper PARTS=sizes OPTIONS="--runs 5"', 30),
+    "stability": _paper("lasting faults", "stability", 32),
     "faults": _paper("faulty links", "faults", 22),
     "large": _paper("1,000 and 2,000 members", "slowed", 25, " --peers none"),
     "busy": _paper("a busy application", "busy,throughput", 48),

@@ -9,7 +9,7 @@ from benchmarks import output
 from benchmarks.output import Result
 from benchmarks.paper import __main__ as command
 from benchmarks.paper import execute, install, plan, simulations
-from benchmarks.paper.documents import MARKED, rewrite_pages, write_report
+from benchmarks.paper.documents import MARKED, copy_plots, rewrite_pages, write_report
 from benchmarks.paper.page import TABLES
 from benchmarks.paper.plan import PARTS, RESULTS, Part, Scale, Setup, Step, plan_batches
 from benchmarks.paper.results import Results, is_done, read_runs
@@ -83,6 +83,20 @@ class TestReport:
             run = store.begin(store.session(ORIGIN), Plan("crash", "rapid-embedded", "1", 3, 1))
             store.end(run, OK, measurements={"crash_seconds": 1.5, "crash_views": 1})
         assert "; one run;" in TABLES["headline"](Results.read(tmp_path)).caption()
+
+    def test_the_bootstrap_by_size_gives_a_table_and_a_plot_with_each_system(self, tmp_path):
+        for system in ("rapid-embedded", "memberlist"):
+            add_bootstrap(tmp_path, "sizes", system)
+        assert "| members | rapid | memberlist |\n|---|---|---|\n| 3 | 2.5 | 2.5 |" in report(tmp_path)[0]
+        copy_plots(tmp_path, tmp_path)
+        assert "memberlist" in (tmp_path / "bootstrap.svg").read_text()
+
+    def test_the_stability_table_gives_the_range_of_view_changes(self, tmp_path):
+        with open_store(tmp_path, "stability") as store:
+            for number, views in enumerate((3, 5, 9)):
+                run = store.begin(store.session(ORIGIN), Plan("loss-out", "memberlist", "1", 10, number))
+                store.end(run, OK, measurements={"fault_views": views})
+        assert "| 80 % outbound loss | 5 (3 to 9) |" in report(tmp_path)[0]
 
     def test_a_simulation_of_another_commit_is_refused_too(self, tmp_path):
         add_bootstrap(tmp_path, "plain", "rapid-embedded")
@@ -192,14 +206,14 @@ class TestPlan:
         setup = Setup(tmp_path, Scale.fit(200, 10**12), inventory=inventory)
         batches = plan_batches(setup, list(PARTS), 2)
         steps = [(batch.part, step) for batch in batches for step in batch.steps if step.runs]
-        for _, step in steps:
-            expected = None if step.name.startswith("noise") else inventory
+        for part, step in steps:
+            expected = None if step.name.startswith("noise") or part in ("sizes", "stability") else inventory
             assert str(parser.parse_args(step.command[4:]).inventory) == str(expected)
         runs = [(part, run) for part, step in steps for run in step.runs]
         # six systems twice: four sizes of the lifecycle, four faults and the cold bootstrap;
         # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three;
-        # then the spread bootstrap of two
-        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3 + 2)
+        # then the spread bootstrap of two, and four sizes and four lasting faults of three
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3 + 2 + 8 * 3)
 
     def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
         batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
