@@ -53,11 +53,12 @@ class Cache:
         return web.Response(body=self.values[key])
 
     async def rebalance(self, session: ClientSession) -> None:
-        """Hand off the keys that each view takes from this replica, until it has left the ring to stop."""
+        """Send each lost key to its new owner. During a shutdown, return when all keys have moved."""
         async for change in self.cluster.ring_changes(lambda: list(self.values), ring=ring_of):
             lost = {key: self.values.pop(key) for key in change.lost}
-            # the ring is empty after an eviction, when the values may be stale, and after the last replica
-            for key, value in lost.items() if change.ring.members else ():
+            if not change.ring.members:  # this replica was evicted, or no replica is left
+                lost.clear()
+            for key, value in lost.items():
                 try:
                     async with session.put(
                         locate(change.view, key), data=value, headers={"If-None-Match": "*"}

@@ -114,7 +114,8 @@ class VotersDropped:
     """This member moved to a new cluster, because service discovery no longer lists some of the old voters.
 
     Only reported with :func:`rapid.discovery.witness`. The next change is a :class:`rapid.ViewGap` with the
-    first view of the new cluster, which has neither the state of shards nor the records of schedules.
+    first view of the new cluster, which starts without the state of shards. A surviving member that runs a
+    schedule brings its record along.
     """
 
     cluster_id: str
