@@ -338,6 +338,7 @@ class Membership:
         if message.version == version:
             self.leasing.departs = self.departs
             self.leasing.receive(message, now)
+            self.leasing.check_voters(now)
         elif message.version > version and isinstance(message, LeaseRequest | LeaseQuery):
             # the decision is overdue if the keeper repeats itself, or this member waits for its lease
             waits = self._context.lease.is_waiting
@@ -365,6 +366,7 @@ class Membership:
             self._context.outbox.reject("gossip_of_non_member", batch.sender)
         else:
             self.epoch.receive(batch, now)
+            self.leasing.check_voters(now)
             if batch.complete:
                 # not on the asker's connection, which would hide that this member cannot open any
                 self._context.outbox.send(batch.sender, self.epoch.gossip.full_state(complete=False))

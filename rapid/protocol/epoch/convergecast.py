@@ -154,6 +154,11 @@ class Convergecast:
         """Handle that this member sends its full state, which makes the receiver flood."""
         self._flood("quorum_check", now)
 
+    def on_voters_silent(self, now: float) -> None:
+        """Flood the votes of a hopeless fast round. Leases would end before the root sees them stall."""
+        if self._proposed is not None:
+            self._flood("lease", now)
+
     def wake(self, now: float) -> None:
         """Pass a new proposal on, send the parent the entries that it lacks, and repair the tree."""
         if now < self.due:

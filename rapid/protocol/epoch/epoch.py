@@ -353,6 +353,11 @@ class Epoch:
         if member is not None and member.node_id == node_id and self._sweep.on_heard(peer, now):
             self._report_sweep(peer, now)
 
+    def on_voters_silent(self, now: float) -> None:
+        """Handle that too few voters for a fast round answer this member's queries for leases."""
+        if self._convergecast is not None:
+            self._convergecast.on_voters_silent(now)
+
     def on_send_failed(self, peer: Endpoint, now: float) -> None:
         """The stream to this peer has failed."""
         if self._convergecast is not None:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from itertools import islice
 from math import inf
 
-from rapid.consensus.quorum import classic_quorum
+from rapid.consensus.quorum import classic_quorum, tolerance
 from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
@@ -73,6 +73,8 @@ class LeaseKeeper:
         self._not_asked: tuple[Endpoint, ...] = ()
         self._silent: dict[Endpoint, None] = {}
         """The members that have not answered the latest query."""
+        self._silent_since: dict[Endpoint, float] = {}
+        """When each voter got the first query that it has not answered, the earliest first."""
         self._repeats = 0
         """How often the latest query was repeated to the silent members."""
         self._queued: dict[Endpoint, None] = {}
@@ -111,6 +113,7 @@ class LeaseKeeper:
         """Handle the answer of a member, which may contain a request of its own."""
         sends = self._on_installed(grant.sender)
         self._silent.pop(grant.sender, None)
+        self._silent_since.pop(grant.sender, None)
         self._queued.pop(grant.sender, None)
         self._in_window.discard(grant.sender)
         self._heard_at = now
@@ -143,7 +146,17 @@ class LeaseKeeper:
             self._in_window.clear()
         others = others if self._waiting else ()
         self._silent.update(dict.fromkeys(others))
+        self._await_answers(others, now)
         return self._queries(others) + self._paced(again) + self._settle(now)
+
+    def lacks_fast_quorum(self, now: float, patience: float) -> bool:
+        """Return whether so many voters are overdue that a fast round cannot succeed."""
+        since = next(islice(self._silent_since.values(), tolerance(len(self._voters)), None), inf)
+        return now >= since + FRESH * self._duration * patience
+
+    def _await_answers(self, voters: Iterable[Endpoint], now: float) -> None:
+        for voter in voters:
+            self._silent_since.setdefault(voter, now)
 
     def _ask(self, now: float) -> Sends:
         """Start a new round of queries to a majority of the voters and to all members that have not
@@ -161,6 +174,7 @@ class LeaseKeeper:
         releasers = self._unreleased if self._configuration.votes(self._me) else ()
         voters = dict.fromkeys(self._voters[:first])
         self._silent = dict.fromkeys((*voters, *releasers))
+        self._await_answers(voters, now)
         # a keeper that stays busy must not wait for dead members for ever
         self._in_window.clear()
         sends = self._queries(voters) + self._paced(one for one in releasers if one not in voters)

@@ -63,6 +63,12 @@ class Leasing:
         if keeper is not None and now >= keeper.due:
             self._send_all(keeper.wake(now), now)
 
+    def check_voters(self, now: float) -> None:
+        """Tell the epoch of a mass failure, which a keeper notices seconds before the observers."""
+        keeper, epoch = self._keeper, self._epoch
+        if keeper and epoch.collecting and keeper.lacks_fast_quorum(now, self._context.delays.patience(now)):
+            epoch.on_voters_silent(now)
+
     def on_released(self, now: float) -> None:
         """Notify the keepers that have waited for the application to release."""
         if self._context.lease.released:

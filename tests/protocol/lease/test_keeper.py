@@ -229,3 +229,27 @@ def test_a_keeper_without_a_vote_asks_only_voters() -> None:
     view = Kept(5, 4).view
     keeper = LeaseKeeper(named(8).endpoint, view, T, 100)
     assert sorted(asked(keeper.request(named(7).endpoint, 1, 0.0))) == sorted(view.voters)
+
+
+@pytest.mark.parametrize(("silent", "is_hopeless"), [(2, False), (3, True)])
+def test_a_fast_round_is_hopeless_once_over_a_quarter_of_the_voters_are_overdue(silent, is_hopeless):
+    kept = Kept()
+    kept.settled()
+    voters = asked(kept.keeper.request(kept.one, 2, 1.0))
+    kept.grant(*voters[silent:], number=102, now=1.0)
+    overdue = 1.0 + 3 * FRESH * T
+    assert not kept.keeper.lacks_fast_quorum(overdue - 0.01, patience=3)
+    assert kept.keeper.lacks_fast_quorum(overdue, patience=3) is is_hopeless
+
+
+def test_a_voter_is_overdue_from_its_first_unanswered_query_until_any_answer():
+    kept = Kept()
+    kept.settled()
+    first = asked(kept.keeper.request(kept.one, 2, 1.0))
+    others = asked(kept.keeper.wake(1.0 + PAUSE))
+    kept.grant(*first, number=102, now=1.2)
+    kept.keeper.request(kept.one, 3, 2.0)
+    kept.keeper.wake(2.0 + PAUSE)
+    assert kept.keeper.lacks_fast_quorum(2.0 + PAUSE, patience=1)
+    kept.grant(others[0], number=102, now=2.0 + PAUSE, granted=False)
+    assert not kept.keeper.lacks_fast_quorum(2.0 + PAUSE, patience=1)

@@ -53,3 +53,20 @@ def measure_spare_in_the_loss_of_a_zone(size, seed):
 @pytest.mark.parametrize("size", [200, 300])
 def test_the_default_lease_outlasts_the_loss_of_a_zone_without_the_keeper(size):
     assert measure_spare_in_the_loss_of_a_zone(size, 4) > 0.5
+
+
+def measure_spare_in_an_update_after_the_loss_of_a_region():
+    fleet = Fleet(10, 61, REGIONS)
+    fleet.world.crash(
+        next(one for one in fleet.places if not {fleet.root, fleet.keeper} & {*one}), silent=True
+    )
+    fleet.world.run(1.5)
+    events.update_one(fleet)
+    fleet.world.run(3.5)
+    return min(fleet.measure_spare().values())
+
+
+def test_leases_outlast_a_change_that_begins_before_the_loss_of_a_region_is_detected(monkeypatch):
+    assert measure_spare_in_an_update_after_the_loss_of_a_region() > 0
+    monkeypatch.setattr(convergecast.Convergecast, "on_voters_silent", lambda *_: None)
+    assert measure_spare_in_an_update_after_the_loss_of_a_region() < 0
