@@ -101,14 +101,16 @@ CHECKS = {
     ),
     "fuzz": Check("coverage-guided fuzzing", "make fuzz", 4),
     "kubernetes": Check(
-        "the manifests under a real control plane (needs root)",
+        "[the manifests](operations-details.md#what-make-kubernetes-checks) under Kubernetes (needs root)",
         "make kubernetes",
         45,
         resumes=True,
         reads=(*LIBRARY, "deploy"),
     ),
     "many-hosts": Check("benchmarks over SSH on six hosts (needs root)", "make many-hosts", 15, resumes=True),
-    "neighbours": Check("all tracers, profilers and debuggers", "make neighbours", 20, resumes=True),
+    "neighbours": Check(
+        "tracers, profilers, debuggers, Celery, Dask, Hypercorn and trio", "make neighbours", 20, resumes=True
+    ),
     "torchrun": Check("the rendezvous handler under PyTorch", "make torchrun-handler", 2),
 }
 """A release needs a valid result of each."""

@@ -48,7 +48,7 @@ def find_commit(root):
 def summarize(log):
     """Return a sentence for each total that the test runners in a log have printed."""
     totals = [(sum(map(int, re.findall(pattern, log, re.MULTILINE))), text) for pattern, text in _TOTALS]
-    sentences = " ".join(text.format(total) for total, text in totals if total) or "It passes."
+    sentences = " ".join(text.format(total) for total, text in totals if total) or "passed"
     return sentences.replace(" 1 are ", " 1 is ")
 
 
@@ -98,22 +98,17 @@ def run(checks, root, out):
 
 
 def format_section(checks, results, root):
-    """Return the section of the manual: each latest result, and the checks without a valid one."""
-    tables = {}
+    """Return the section of the manual: one row for each check, with its result if that is still valid."""
+    pending, rows = list_open(checks, results, root), ""
     for name, check in checks.items():
-        if result := results.get(name):
-            row = f"| {check.what} | `{result['command']}` | {result['commit']} | {result['text']} |\n"
-            tables.setdefault(result["machine"], []).append(row)
-    parts = [
-        f"{HEADING}\n\n`make long-checks` runs these checks before a release. A result stays valid until "
-        f"code that the check\ndepends on changes. The checks omit {' and '.join(OMITTED)}.\n"
-    ]
-    if missing := [f"`{checks[name].command}`" for name in list_open(checks, results, root)]:
-        parts.append(f"**These checks have not passed with the present code:** {', '.join(missing)}.\n")
-    for machine, rows in tables.items():
-        parts.append(f"On {machine}:\n")
-        parts.append("| check | command | commit | result |\n|---|---|---|---|\n" + "".join(rows))
-    return "\n".join(parts)
+        has_failed = name in results and not results[name]["ok"]
+        text = "**pending**" if name in pending and not has_failed else results[name]["text"]
+        rows += f"| {check.what} | `{check.command}` | {text} |\n"
+    return (
+        f"{HEADING}\n\nA release needs all of these checks, which `make long-checks` runs. *Pending* means"
+        f" not run since its code last changed.\n`{RECORD}` has the commit and machine of each last run."
+        f" The checks omit\n{' and '.join(OMITTED)}.\n\n| check | command | result |\n|---|---|---|\n{rows}"
+    )
 
 
 def replace_section(page, section):

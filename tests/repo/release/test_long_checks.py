@@ -52,13 +52,13 @@ def test_only_a_check_that_has_passed_with_this_library_is_skipped(root, tmp_pat
     replace_section(page, format_section(TINY, read_results(root, out), root))
     assert "| 1,204 tests pass. 3 are skipped. |" in page.read_text()
     assert page.read_text().endswith("| 17 worlds pass. |\n\n## Next\n")
-    assert ("not passed" in page.read_text(), "stale" in page.read_text()) == (False, False)
+    assert ("**pending**" in page.read_text(), "stale" in page.read_text()) == (False, False)
     commit(root, "tests/a.py")
     assert (run(TINY, root, out), (tmp_path / "runs").read_text()) == ([], "\n")
     commit(root, "rapid/b.py")
     run({"tests": TINY["tests"]}, root, out)
     assert (tmp_path / "runs").read_text() == "\n\n"
-    assert f"code:** `{TINY['worlds'].command}`." in format_section(TINY, read_results(root, out), root)
+    assert f"`{TINY['worlds'].command}` | **pending**" in format_section(TINY, read_results(root, out), root)
 
 
 def importing(module, **options):
@@ -195,7 +195,7 @@ def test_another_checkout_continues_from_the_recorded_results(root, tmp_path):
 def test_the_page_names_the_checks_that_have_not_run(root, tmp_path):
     run({"tests": TINY["tests"]}, root, tmp_path / "out")
     section = format_section(TINY, read_results(root, tmp_path / "out"), root)
-    assert f"with the present code:** `{TINY['worlds'].command}`." in section
+    assert f"`{TINY['worlds'].command}` | **pending**" in section
     assert "1,204 tests pass" in section
 
 
