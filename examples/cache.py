@@ -72,7 +72,7 @@ class Cache:
 
 @asynccontextmanager
 async def serve(cluster: rapid.Cluster, host: str) -> AsyncIterator[URL]:
-    """Run a replica on a member that has started, and hand off its keys at the end."""
+    """Serve the cache over HTTP, and hand off its keys on exit."""
     cache, app = Cache(cluster), web.Application()
     app.add_routes([web.get("/{key}", cache.handle), web.put("/{key}", cache.handle)])
     runner = web.AppRunner(app)
