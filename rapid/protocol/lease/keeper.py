@@ -27,6 +27,9 @@ FRESH = 0.13
 so a member that is out of phase gets one shorter lease and then renews with the rest."""
 LONGEST_ROUND = 0.35
 """The fraction of a lease for which the keeper waits for a majority, before a request starts a new round."""
+SUSPICION = 3
+"""The leases for which an unanswered query counts. Its voter may not be asked again, and if it has failed,
+its observers report it by then."""
 WINDOW = 32
 """The most members that are queried for their releases at once. Each answer lets the next query go, so the
 answers arrive no faster than the keeper handles them."""
@@ -155,6 +158,8 @@ class LeaseKeeper:
         return now >= since + FRESH * self._duration * patience
 
     def _await_answers(self, voters: Iterable[Endpoint], now: float) -> None:
+        oldest = now - SUSPICION * self._duration
+        self._silent_since = {voter: since for voter, since in self._silent_since.items() if since > oldest}
         for voter in voters:
             self._silent_since.setdefault(voter, now)
 

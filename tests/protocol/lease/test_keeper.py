@@ -253,3 +253,14 @@ def test_a_voter_is_overdue_from_its_first_unanswered_query_until_any_answer():
     assert kept.keeper.lacks_fast_quorum(2.0 + PAUSE, patience=1)
     kept.grant(others[0], number=102, now=2.0 + PAUSE, granted=False)
     assert not kept.keeper.lacks_fast_quorum(2.0 + PAUSE, patience=1)
+
+
+def test_voters_that_missed_a_query_long_ago_and_were_not_asked_again_are_not_overdue():
+    kept = Kept(voters=21)
+    kept.settled()
+    verdicts = []
+    for second in range(1, 10):
+        voters = asked(kept.keeper.request(kept.one, 1 + second, second))
+        kept.grant(*voters[6 if second == 1 else 0 :], number=101 + second, now=second)
+        verdicts.append(kept.keeper.lacks_fast_quorum(second + 0.5, patience=1))
+    assert verdicts == [True] * 6 + [False] * 3
