@@ -24,7 +24,7 @@ from rapid.overlay.member import (
     is_durable,
     level_of,
 )
-from rapid.overlay.pages import Page, Summary, make_pages
+from rapid.overlay.pages import Page, Summary, count_entries, make_pages
 from rapid.overlay.rings import Ring, backward_ring, change_rings, make_rings, ring_keys
 from rapid.overlay.steps import Work, complete
 from rapid.overlay.summaries import (
@@ -140,7 +140,7 @@ class Configuration:
 
     def summarise_metadata(self, summary: Summary[_T]) -> list[_T]:
         """Do the same as :meth:`summarise`, but skip the groups in which no member has metadata."""
-        return [page[summary] for page in self._pages if page.entries]
+        return [page[summary] for page in self._pages if page[count_entries]]
 
     @property
     def flaw(self) -> str | None:

@@ -21,17 +21,20 @@ Summary = Callable[[tuple[Member, ...]], _T]
 class Page(dict[Summary[Any], Any]):
     """The members of one block of ring 0. ``page[summary]`` computes ``summary(page.members)`` once."""
 
-    __slots__ = ("block", "entries", "members")
+    __slots__ = ("block", "members")
 
     def __init__(self, block: Block, by_endpoint: Mapping[Endpoint, Member]) -> None:
         self.block = block
         self.members: tuple[Member, ...] = tuple(map(by_endpoint.__getitem__, block.endpoints))
-        self.entries: int = sum([len(member.metadata) for member in self.members])
-        """The number of entries in the metadata of all its members."""
 
     def __missing__(self, summary: Summary[_T]) -> _T:
         result = self[summary] = summary(self.members)
         return result
+
+
+def count_entries(members: tuple[Member, ...]) -> int:
+    """Return the number of entries in the metadata of these members."""
+    return sum([len(member.metadata) for member in members])
 
 
 def make_pages(
@@ -50,6 +53,6 @@ def make_pages(
             if len(ring.blocks) > 1:  # a single page is cheap enough to summarise on demand
                 for summary in summaries:
                     page[summary]
-                yield (2 + len(summaries)) * len(page.members) + 2 * page.entries
+                yield (2 + len(summaries)) * len(page.members) + 2 * page[count_entries]
         pages.append(page)
     return pages

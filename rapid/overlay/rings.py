@@ -22,8 +22,6 @@ BACKWARD_LIMIT = 32
 1e-12."""
 BLOCK = 32
 """The number of endpoints in a new block. A block is split when it has twice as many."""
-BY_ROWS = 32
-"""The most endpoints whose keys are computed one by one, and cached."""
 SPARSE = 8
 """A ring is divided anew when its blocks average less than one in this many of :data:`BLOCK` endpoints."""
 _PORT = Struct("<i")
@@ -64,7 +62,7 @@ def key_columns(endpoints: Sequence[Endpoint], k: int) -> Iterator[Sequence[int]
 
     For many endpoints this is several times faster than :func:`ring_keys`, and does not fill its cache.
     """
-    if len(endpoints) <= BY_ROWS:
+    if len(endpoints) <= AT_ONCE // 8:
         rows = [ring_keys(endpoint, k) for endpoint in endpoints]
         yield from zip(*rows, strict=True) if rows else repeat((), k)
         return
