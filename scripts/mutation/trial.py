@@ -18,6 +18,7 @@ import time
 import traceback
 from collections.abc import Callable, Sequence
 from functools import partial
+from textwrap import indent
 from types import ModuleType
 from typing import NamedTuple, TypeVar
 
@@ -128,7 +129,10 @@ def _mutate(module: ModuleType, variant: Variant) -> None:
     scope = vars(getattr(module, owner) if owner else module)
     function = getattr(scope[name], "__func__", scope[name])
     names = {**vars(module), **scope}  # for the default values
-    exec(compile(variant.source, module.__file__, "exec", __future__.annotations.compiler_flag), names)
+    source = f"class Owner:\n{indent(variant.source, ' ')}" if function.__closure__ else variant.source
+    exec(compile(source, module.__file__, "exec", __future__.annotations.compiler_flag), names)
+    if function.__closure__:  # it calls super(), which compiles only in a class
+        names = vars(names["Owner"])
     for part in ("__code__", "__defaults__", "__kwdefaults__"):
         setattr(function, part, getattr(names[name], part))
 
