@@ -13,6 +13,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from urllib.parse import quote
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, web
 from yarl import URL
@@ -25,8 +26,9 @@ def ring_of(view: rapid.View) -> rapid.HashRing:
 
 
 def locate(view: rapid.View, key: str) -> URL:
-    """Return the key's URL at its owner, with the version of the view that names this owner."""
-    return (URL(ring_of(view).owner(key).metadata["url"]) / key).with_query(version=view.version)
+    """Return the key's URL on the replica that owns it."""
+    url = ring_of(view).owner(key).metadata["url"]
+    return URL(f"{url}/{quote(key, safe='')}?version={view.version}", encoded=True)
 
 
 class Cache:
@@ -37,7 +39,7 @@ class Cache:
 
     async def handle(self, request: web.Request) -> web.Response:
         key, body = request.match_info["key"], await request.read()
-        # the sender may have a newer view; without this wait, the request could go back and forth
+        # catch up with the replica that built this URL, or the two could redirect to each other
         version = int(request.query.get("version", 0))
         await self.cluster.wait_for(predicate=lambda view: view.version >= version, timeout=5)
         view = self.cluster.view
@@ -45,8 +47,9 @@ class Cache:
             raise web.HTTPServiceUnavailable
         if ring_of(view).owner(key).endpoint != self.cluster.endpoint:
             raise web.HTTPTemporaryRedirect(locate(view, key))
-        # a value that is handed off must not replace a newer one
-        if request.method == "PUT" and not (key in self.values and "If-None-Match" in request.headers):
+        if request.method == "PUT" and "If-None-Match" in request.headers:  # sent by rebalance()
+            self.values.setdefault(key, body)  # a client may have written a newer value already
+        elif request.method == "PUT":
             self.values[key] = body
         if key not in self.values:
             raise web.HTTPNotFound
@@ -85,7 +88,7 @@ async def serve(cluster: rapid.Cluster, host: str) -> AsyncIterator[URL]:
             rebalancing = tasks.create_task(cache.rebalance(session))
             await cluster.update(metadata={"role": "cache", "url": str(url)})
             yield url
-            # leave the ring before the cluster: a member that has left gets no more views
+            # on shutdown, withdraw the role and wait until the keys have moved
             cache.is_stopping = True
             with suppress(TimeoutError, rapid.RapidError):  # without a quorum, the keys cannot move
                 async with asyncio.timeout(20):

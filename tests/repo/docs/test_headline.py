@@ -20,9 +20,14 @@ def read_tables(text):
 
 
 def is_repeated(readme, page):
-    """Return whether one row or column of the page has all figures of the README, in their order."""
+    """Return whether the page repeats each column of the README's table."""
     (headline,) = read_tables(readme)
-    figures = [figure for (cell,) in headline for figure in NUMBER.findall(cell)]
+    assert headline
+    return all(has_figures(page, NUMBER.findall("".join(cells))) for cells in zip(*headline, strict=True))
+
+
+def has_figures(page, figures):
+    """Return whether one row or column of the page has all these figures, in their order."""
     assert figures
     for rows in read_tables(page):
         for cells in (*rows, *zip(*rows, strict=True)):

@@ -14,7 +14,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.linux
 
-KEYS = [f"key {number}" for number in range(40)]
+KEYS = [f"key%20{number}%2Fpart" for number in range(40)]
 
 
 @pytest.fixture
