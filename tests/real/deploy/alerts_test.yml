@@ -1,5 +1,5 @@
 # Unit tests for `promtool test rules`. Each alert has a case that fires and a case that must stay silent.
-rule_files: [../../deploy/prometheus/alerts.yml]
+rule_files: [../../../deploy/prometheus/alerts.yml]
 evaluation_interval: 30s
 
 tests:
