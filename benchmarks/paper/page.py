@@ -173,7 +173,11 @@ def faults(results: Results) -> Table:
 def stability(results: Results) -> Table:
     """Return the most view changes that a healthy member sees during a lasting fault."""
     runs = results.of("stability")
-    rows = {text: runs.where(experiment=name) for name, text in _FAULTS.items()}
+    rows = {
+        text: runs.where(experiment=name)
+        for name, text in _FAULTS.items()
+        if name in runs.distinct("experiment")
+    }
     systems = [one for one in runs.list_systems() if runs.where(system=one).entries]
     table = Table("View changes during a lasting fault", ["fault", *map(label, systems)])
     table.method = "All systems run at once, which counts as others' CPU."

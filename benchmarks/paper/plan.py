@@ -191,7 +191,7 @@ def _list_compared(setup: Setup) -> list[str]:
 
 def _sizes(setup: Setup, number: int) -> Batches:
     here, peers = replace(setup, inventory=None), _list_compared(setup)  # it needs one machine
-    options = {"members-per-process": 50, "slow": 1, "settle": 0.5, "limit": 90}
+    options = {"members-per-process": 50, "slow": 1, "settle": 0.5, "limit": 60}
     for nodes in (6, 12) if setup.scale.is_small else (100, 250, 500, 1000):
         chosen = peers[:1] if nodes > 500 and number > 3 else peers  # most of the others' runs time out there
         yield [_bench(here, "sizes", ["bootstrap"], chosen, nodes, number, nodes / 12, **options)], 1
@@ -254,7 +254,7 @@ def _stability(setup: Setup, number: int) -> Batches:
     # the systems share the machine, as in _faults
     steps = [
         _bench(here, "stability", [name], [peer], 10, number, fault + 20, fault=fault)
-        for name, peer in product(FAULTS, _list_compared(setup))
+        for name, peer in product(("flipflop-in", "loss-out"), _list_compared(setup))
     ]
     yield steps, len(steps)
 
@@ -447,7 +447,7 @@ PARTS = {
     "slowed": Part("bootstrap and crash of 1,000 and 2,000 on one machine, with slowed timers", _slowed),
     "spread": Part("bootstrap with joiners that begin within 10 s, for the paper's table 1", _spread),
     "faults": Part("packet loss and flip-flop; needs root", _faults),
-    "stability": Part("view changes in ten minutes of those faults; needs root", _stability),
+    "stability": Part("view changes in ten minutes of the paper's two faults; needs root", _stability),
     "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),
     "calls": Part("latency and throughput of calls", _calls),

@@ -153,10 +153,10 @@ def test_the_tables_of_a_busy_application_keep_their_runs_apart(tmp_path, monkey
 
 def test_a_ratio_divides_this_version_by_the_last_release(tmp_path):
     with open_store(tmp_path, "releases") as store:
-        for system, seconds in (("rapid-0.5.0", 8), ("rapid-0.6.0", 4), ("rapid-embedded", 1)):
+        for system, seconds in ((plan.RELEASES[1], 8), (plan.RELEASES[0], 4), ("rapid-embedded", 1)):
             run = store.begin(store.session(ORIGIN), Plan("crash", system, "", 100, 1))
             store.end(run, OK, measurements={"crash_seconds": seconds})
-    assert "| a tenth of 100 killed, s | 1 | 4 | 8 | 0.25 |" in report(tmp_path)[0]
+    assert "| removing a killed tenth of 100, s | 1 | 4 | 8 | 0.25 |" in report(tmp_path)[0]
 
 
 class TestPages:
@@ -212,8 +212,8 @@ class TestPlan:
         runs = [(part, run) for part, step in steps for run in step.runs]
         # six systems twice: four sizes of the lifecycle, four faults and the cold bootstrap;
         # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three;
-        # then the spread bootstrap of two, and four sizes and four lasting faults of three
-        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3 + 2 + 8 * 3)
+        # then the spread bootstrap of two, and four sizes and two lasting faults of three
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3 + 2 + 6 * 3)
 
     def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
         batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
