@@ -39,7 +39,7 @@ class Cache:
 
     async def handle(self, request: web.Request) -> web.Response:
         key, body = request.match_info["key"], await request.read()
-        # catch up with the replica that built this URL, or the two could redirect to each other
+        # wait for the view that locate() used; replicas with different views could redirect in a loop
         version = int(request.query.get("version", 0))
         await self.cluster.wait_for(predicate=lambda view: view.version >= version, timeout=5)
         view = self.cluster.view
