@@ -36,7 +36,7 @@ def run_batch(batch: Batch, setup: Setup, here: Origin, progress: Progress) -> l
         async with slots:
             started = time.time()
             problem = await _run_command(step, folder / f"{step.name}.log")
-        if step.runs and has_outcomes(read_runs(folder), step, OK, FAILED, MISSING):
+        if problem and step.runs and has_outcomes(read_runs(folder), step, OK, FAILED, MISSING):
             problem = None  # a failed run is a result, and the report shows it
         with Store(folder / RESULTS) as store:
             session = store.session(replace(here, begun=started, command=shlex.join(step.command[1:])))

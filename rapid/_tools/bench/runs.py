@@ -162,13 +162,13 @@ def _processes(store: Store, run: int) -> dict[int, Process]:
     removals: dict[int, list[tuple[float, str]]] = {}
     for process, at, size in store.rows(
         "select process, at, size from views join processes on process = processes.id where run = ?"
-        " order by views.rowid",
+        " order by processes.id, views.rowid",  # by rowid alone, SQLite scans the views of all runs
         run,
     ):
         views.setdefault(process, []).append((at, size))
     for process, at, name in store.rows(
         "select process, at, removals.name from removals join processes on process = processes.id"
-        " where run = ? order by removals.rowid",
+        " where run = ? order by processes.id, removals.rowid",
         run,
     ):
         removals.setdefault(process, []).append((at, name))
