@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 from rapid.protocol.join.join_timer import JoinTimer
 from rapid.protocol.join.rejoin_check import RejoinCheck
 from rapid.protocol.outputs import Send
@@ -20,3 +22,9 @@ def test_an_evicted_process_checks_its_link_to_a_former_member_that_probes_it_an
     check.wake(state.due)
     assert [output.to for output in context.outbox.drain() if isinstance(output, Send)] == [at(9)]
     assert state.last_members == (at(1), at(9))
+
+
+def test_a_probation_learns_of_a_former_member_that_probes_the_process() -> None:
+    check, probation = RejoinCheck(context_of(), (), 0.0, 0.5), Mock()
+    Rejoining(check, (), JoinTimer(LAN, 0.0, rejoining=True), probation).on_probed(at(9))
+    probation.on_probed.assert_called_once_with(at(9))

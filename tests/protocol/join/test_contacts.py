@@ -314,3 +314,16 @@ def test_all_obstacles_are_named_together_with_their_remedies():
     assert state_file.startswith(f"{at(2)} has a cluster in its state file")
     assert state_file.endswith("force a new cluster there")
     assert "does not vote" in vote
+
+
+def test_there_are_no_seeds_before_the_first_lookup() -> None:
+    mine = Contacts(at(0), LAN, NO_TRUSTED_CLUSTERS)
+    assert not mine.expects(at(1))
+    assert (mine.first_seed, mine.untrusted) == (None, None)
+
+
+def test_a_seed_with_a_cluster_in_its_state_file_postpones_founding() -> None:
+    mine = contacts(0, 1)
+    mine.on_answered(replace(reply(JoinStatus.NOT_A_MEMBER, None), remembers=True), 5.0)
+    assert mine.cluster_until == 5.0 + CLUSTER_MEMORY * LAN.join_attempt_timeout
+    assert mine.answers.rule_out_members

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from math import inf
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from rapid.protocol.join.rejoin_check import (
     REJOIN_PEERS,
     ROUNDS,
     RejoinCheck,
+    find_observers,
     former_members,
     rejoin_targets,
 )
@@ -80,6 +82,7 @@ def test_the_check_begins_after_a_pause() -> None:
     [
         ({1: 5}, True),  # the others may have failed
         ({1: 5, 2: 3}, True),
+        ({1: 5, 2: 5, 3: 4, 4: 1}, True),
         ({1: 5, 2: 2}, False),
         ({1: 3}, False),
         ({}, False),
@@ -122,3 +125,22 @@ def test_the_reason_of_a_failure_is_put_in_words() -> None:
     nobody.check = RejoinCheck(nobody.context, [at(0)], 10.0, 0.5)
     nobody.run({})
     assert nobody.check.reason == "no seed and no other member is known"
+
+
+@pytest.mark.parametrize("size", [5, 6], ids=["a free address", "a held address"])
+def test_its_future_observers_are_those_of_a_view_with_its_address(size: int) -> None:
+    context = new_context(at(5), LAN, Random(1), {})
+    assert find_observers(context, configuration(size)) == configuration(6).observers(at(5))
+
+
+@pytest.mark.parametrize("is_listed", [False, True])
+@pytest.mark.parametrize("uses_leases", [False, True])
+def test_a_user_of_leases_stays_out_until_its_witness_lists_it(uses_leases, is_listed):
+    evicted = Evicted()
+    evicted.context.lease = SimpleNamespace(used=uses_leases)
+    evicted.context.witness = SimpleNamespace(
+        is_listed=lambda now: now > 10 and is_listed, obstacle=lambda now: f"unlisted at {now:.1f}"
+    )
+    stays_out = uses_leases and not is_listed
+    assert evicted.run({at(1): ROUNDS}) is not stays_out
+    assert (evicted.check.reason == "unlisted at 12.3") is stays_out

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from rapid.protocol.join.timeouts import Timeouts
 from rapid.settings import Settings
 
@@ -33,3 +35,22 @@ def test_only_a_larger_crowd_or_a_newer_view_is_progress():
     timeouts = Timeouts(SETTINGS)
     replies = [(0, 1), (1, 0), (1, 20), (1, 20), (1, 19), (1, 21), (2, 17), (1, 50)]
     assert [timeouts.is_progress(*reply) for reply in replies] == [1, 0, 1, 0, 0, 1, 1, 0]
+
+
+def test_without_a_crowd_the_usual_wait_is_not_bounded():
+    assert Timeouts(SETTINGS).wait_in_crowd(60.0, 0) == 60.0
+
+
+def test_many_silent_seeds_share_three_timeouts_after_the_first_three_waits():
+    timeouts = Timeouts(SETTINGS)
+    assert [timeouts.limit_wait(6, now) for now in (10.0, 15.0, 20.0)] == [10.5, 5.5, 1.0]
+    assert [timeouts.limit_wait(seeds, 30.0) for seeds in (5, 12, 1000)] == [inf, 0.5, 0.1]
+    timeouts.renew_patience()
+    assert timeouts.limit_wait(6, 30.0) == 10.5
+
+
+def test_no_seed_is_hurried_once_one_was_busy():
+    timeouts = Timeouts(SETTINGS)
+    timeouts.renew_patience(is_busy=True)
+    timeouts.renew_patience()
+    assert timeouts.limit_wait(60, 0.0) == inf

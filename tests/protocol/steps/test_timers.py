@@ -20,6 +20,8 @@ from rapid.protocol.outputs import (
     JoinFailed,
     LeaseRenewed,
     Left,
+    MergeFailed,
+    OtherClusterFound,
 )
 from rapid.settings import Settings
 from tests.protocol.harness import at, view
@@ -166,3 +168,12 @@ def test_a_report_is_withdrawn_when_the_subject_has_answered_for_its_lifetime() 
         process.node.on_send_failed(at(1), step / 10, refused=True)
     process.run_answered(35.0)
     assert process.node.stats["reports_withdrawn"] == 1
+
+
+def test_a_merge_becomes_obsolete_when_the_other_cluster_is_no_longer_heard() -> None:
+    process = member()
+    merging(process)
+    run(process, process.node._context.embargo.until + LAN.probe_interval)
+    reason = "it no longer outranks this cluster, or is gone"
+    assert process.events(MergeFailed) == [MergeFailed(at(1), ELSEWHERE, reason, True)]
+    assert not process.events(OtherClusterFound)
