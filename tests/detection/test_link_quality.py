@@ -388,3 +388,21 @@ def test_an_outage_does_not_excuse_a_subject_that_has_answered_since_and_then_fa
     assert links.may_be_stalled(ONE, 6.0)
     miss(links, [ONE, OTHERS[0]], 1, at=5.0)
     assert [links.may_be_stalled(subject, 6.0) for subject in (ONE, OTHERS[0])] == [False, True]
+
+
+def test_an_outage_ends_only_once():
+    links = watched()
+    for now in (2.0, 5.0):
+        links.end_outage(0.0, now)
+    assert [links.may_be_stalled(ONE, now + MISSES) for now in (3.9, 4.0)] == [True, False]
+
+
+def test_an_outage_also_excuses_a_subject_that_was_just_reported():
+    links = watched()
+    links.distrust(ONE)
+    links.end_outage(0.0, 2.0)
+    assert links.excuses(ONE, 3.0)
+
+
+def test_a_network_is_not_degraded_at_first():
+    assert watched().is_degraded(0.0) is False

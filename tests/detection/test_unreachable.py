@@ -12,7 +12,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.cut import Cut
+from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 
 K = 10
@@ -297,3 +297,29 @@ def test_joiners_that_are_hardly_reported_crowd_a_detector_beyond_half_of_its_ro
     detector = CutDetector(configuration(5), h=9, l=3, room=2 * memory_size.of_joiner(joiner) + spare)
     detector.add(Alert(None, joiner, Status.UP, 1))
     assert detector.is_crowded is crowded
+
+
+def test_a_removed_member_is_silent_unless_it_has_left_or_refused() -> None:
+    detector = CutDetector(configuration(5), h=9, l=1)
+    silent, left, refusing = members = [member(number) for number in range(3)]
+    detector.add(Alert(None, refusing, Status.DOWN, 1, AlertReason.REFUSED))
+    removals = [Removal(one.endpoint, one.node_id, one is left) for one in members]
+    assert detector.list_silent(removals) == [silent.endpoint]
+
+
+def test_one_withdrawn_ring_opposes_a_removal_if_that_is_the_low_watermark() -> None:
+    detector = CutDetector(configuration(5), h=9, l=1)
+    detector.add(Alert(None, member(0), Status.DOWN, 0b11))
+    [reports] = detector.unstable
+    assert not detector.credibility.is_opposed(reports)
+    detector.add(Alert(None, member(0), Status.WITHDRAWN, 0b01, revision=1))
+    assert detector.credibility.is_opposed(reports)
+
+
+def test_earlier_reports_of_the_only_voter_count_once_it_reaches_nobody() -> None:
+    detector = CutDetector(configuration(1), h=9, l=3)
+    for number in (1, 2, 3):
+        assert not detector.implicit
+        detector.add(Alert(None, member(number), Status.UNREACHABLE, 1))
+        detector.propose()
+    assert all(detector.rings_reported((one.endpoint, one.node_id)) for one in map(member, (1, 2, 3)))

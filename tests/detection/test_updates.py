@@ -10,7 +10,9 @@ from hypothesis import strategies as st
 
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
+from rapid.detection.proposal import build_cut
 from rapid.detection.routine_changes import FEW_MEMBERS
+from rapid.detection.subject_reports import SubjectReports
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
@@ -240,3 +242,21 @@ def test_in_a_hurry_one_report_suffices_for_a_leave_from_a_small_cluster(
     assert (detector.propose(), bool(detector.routine)) == (None, passes)
     detector.hurry()
     assert (detector.propose() is not None) is passes
+
+
+def test_updates_alone_do_not_concern_the_members() -> None:
+    detector = CutDetector(VIEW, H, L)
+    for number in range(2):
+        detector.add(Alert(None, member(number, role="a"), Status.UPDATED, ALL))
+    assert not detector.concerns_members
+    detector.add(Alert(None, member(2), Status.DOWN, 1))
+    assert detector.concerns_members
+
+
+def test_the_work_of_building_a_cut_grows_in_proportion_to_its_subjects() -> None:
+    def measure(count: int) -> float:
+        updates = [member(number, role="a") for number in range(count)]
+        subjects = [SubjectReports(one, Status.UPDATED, VIEW.observers(one.endpoint)) for one in updates]
+        return sum(build_cut(VIEW, subjects, (), (), 0))
+
+    assert measure(8) == 2 * measure(4) > 0

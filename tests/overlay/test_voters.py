@@ -219,3 +219,9 @@ def test_configurations_have_one_digest_only_when_their_members_are_equal(
     one: list[Member], other: list[Member]
 ) -> None:
     assert (of(*one).digest == of(*other).digest) == (set(map(repr, one)) == set(map(repr, other)))
+
+
+def test_only_voters_that_have_not_left_count_as_failed() -> None:
+    voter, other = member(0), member(1, votes=False)
+    removals = [removal(voter), removal(voter, left=True), removal(other)]
+    assert [of(voter, other).voters_failed([one]) for one in removals] == [1, 0, 0]

@@ -8,8 +8,9 @@ from collections.abc import Callable
 
 import pytest
 
+from rapid.overlay.configuration import Configuration
 from rapid.protocol import acceptance
-from rapid.protocol.acceptance import VERSIONS_AHEAD
+from rapid.protocol.acceptance import VERSIONS_AHEAD, AcceptanceContext
 from rapid.protocol.messages import (
     Admitted,
     Cuts,
@@ -23,22 +24,23 @@ from rapid.protocol.messages import (
     Snapshot,
 )
 from tests.protocol.harness import at
-from tests.protocol.process import Process
+from tests.protocol.process import Process, state_of
 from tests.protocol.situations import ELSEWHERE, FORMER, HERE, evicted, joining, member, merging, observed
 
 TOO_FAR = 7 + VERSIONS_AHEAD + 1
 PEER, STRANGER = at(1), at(66)
-[RULES] = (
-    ast.unparse(node.value)
+ASSIGNMENTS = {
+    ast.unparse(node.target if isinstance(node, ast.AnnAssign) else node.targets[0]): ast.unparse(node.value)
     for node in ast.parse(inspect.getsource(acceptance)).body
-    if isinstance(node, ast.AnnAssign) and node.target.id == "RULES"
-)
+    if isinstance(node, ast.Assign | ast.AnnAssign)
+}
 
 
 @pytest.fixture(autouse=True)
 def _rules_made_anew(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some rules are made at the import, which comes before `make mutants` switches a mutant on."""
-    monkeypatch.setattr(acceptance, "RULES", eval(RULES, vars(acceptance)))
+    for name in ("_GOSSIP", "_DECISION", "RULES"):
+        monkeypatch.setattr(acceptance, name, eval(ASSIGNMENTS[name], vars(acceptance)))
 
 
 def behind() -> Process:
@@ -84,6 +86,8 @@ def mover() -> Process:
         (behind, Header(Cuts, PEER, HERE, TOO_FAR), "implausible_version"),
         (evicted, Header(Cuts, PEER, HERE, 7), "cuts_of_other_cluster"),
         (observed, Header(Cuts, PEER, HERE, 7), "cuts_of_other_cluster"),
+        (member, Header(Snapshot, PEER, HERE, 7, 10), "late_snapshot"),
+        (member, Header(Snapshot, STRANGER, HERE, 7, 10), "unrequested_snapshot"),
         (behind, Header(Snapshot, PEER, HERE, 8, 10), None),
         (behind, Header(Snapshot, PEER, HERE, 8, 9), "snapshot_with_other_k"),
         (observed, Header(Snapshot, PEER, HERE, 7, 10), None),
@@ -103,3 +107,27 @@ def test_a_header_is_accepted_or_refused_for_a_reason(
     state: Callable[[], Process], header: Header, reason: str | None
 ) -> None:
     assert state().node.refusal(header) == reason
+
+
+def outside(configuration, informant=None) -> AcceptanceContext:
+    """A former member that knows only member 1."""
+    return AcceptanceContext(10, configuration, None, None, None, lambda peer: peer == PEER, 0.0, informant)
+
+
+def test_members_that_have_all_left_accept_the_decision_from_each_other() -> None:
+
+    here = outside(Configuration.of(HERE, 8, (), 10))
+    assert acceptance.refusal(Header(Decided, PEER, HERE, 7), here) is None
+    assert acceptance.refusal(Header(Decided, STRANGER, HERE, 7), here) == "late_decision"
+
+
+@pytest.mark.parametrize(("version", "reason"), [(9, None), (TOO_FAR, "implausible_version")])
+def test_a_process_on_probation_accepts_the_view_of_its_informant(version: int, reason: str | None) -> None:
+    here = outside(state_of(3).configuration, informant=PEER)
+    assert acceptance.refusal(Header(Snapshot, PEER, HERE, version, 10), here) == reason
+
+
+def test_a_joiner_may_gossip_once_it_is_proposed() -> None:
+    node = member().node
+    node.epoch.detector.expect([STRANGER])
+    assert node.refusal(Header(GossipBatch, STRANGER, HERE, 7)) is None

@@ -16,7 +16,7 @@ from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.known_peers import KnownPeers
 from rapid.protocol.messages import Probe, Restarted
 from rapid.protocol.outbox import Outbox
-from rapid.protocol.outputs import HealthCheckRequest, Notify, Rejected, Reply, Send
+from rapid.protocol.outputs import HealthCheckRequest, NetworkQuality, Notify, Rejected, Reply, Send
 from rapid.protocol.recovery.ranking import ClusterSummary
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
@@ -197,3 +197,14 @@ def test_only_another_cluster_makes_this_one_the_former():
     assert context.former_cluster is None
     context.install(Configuration.of(ELSEWHERE, 1, FIVE.members, LAN.k))
     assert context.former_cluster == HERE
+
+
+def test_each_change_of_the_network_is_reported_once_and_degradations_are_counted() -> None:
+    context = context_of()
+    context.delays.links.watch((), [at(1)])
+    for now in (0.0, 5.0):
+        context.delays.links.on_heard(at(1), now, resent=True)
+    for now in (5.0, 6.0, 100.0, 101.0):
+        context.report_network(now)
+    assert context.outbox.drain() == [Notify(NetworkQuality(True)), Notify(NetworkQuality(False))]
+    assert context.stats["network_degradations"] == 1

@@ -14,6 +14,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.epoch import audience
+from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.membership import EARLY_WISHES_LIMIT, Membership
 from rapid.protocol.messages import (
     Admitted,
@@ -34,7 +35,7 @@ from rapid.protocol.messages import (
     Snapshot,
     UpdateRequest,
 )
-from rapid.protocol.outputs import LeaseRenewed, QuorumLost, QuorumRestored, Rejected, Reply
+from rapid.protocol.outputs import LeaseRenewed, QuorumLost, QuorumRestored, Rejected, Reply, VotersMissing
 from tests.protocol.harness import at
 from tests.protocol.process import LAN, Process, decide, member_of, removal, state_of
 from tests.protocol.situations import ELSEWHERE, HERE, OTHER, answers, merging, move
@@ -379,3 +380,22 @@ def test_a_member_fetches_the_version_of_a_keeper_when_the_decision_is_overdue(w
         insider.hears(LeaseQuery(at(1), HERE, 8, 5, LAN.lease))
     insider.run(1.5)
     assert {to for to, _ in insider.sent(ConfigurationRequest)} == ({at(1)} if asks else set())
+
+
+@pytest.mark.parametrize("ends_by", ["answer", "view"])
+def test_missing_voters_are_reported_once_and_then_withdrawn(ends_by, monkeypatch) -> None:
+    insider, missing = Insider(view_of(3)), VotersMissing((at(1), at(2)), 1)
+    state = insider.state
+    state.epoch.await_majority(0.0)
+    monkeypatch.setattr(Epoch, "missing_voters", lambda *_: missing)
+    for _ in range(2):
+        state.settle(state.epoch.due)
+        state.report_quorum()
+    assert insider.events(VotersMissing) == [missing]
+    monkeypatch.setattr(Epoch, "missing_voters", lambda *_: None)
+    for _ in range(2):
+        if ends_by == "view":
+            state.report_quorum(after_view=True)
+        else:
+            state.settle(state.epoch.due)
+    assert insider.events(VotersMissing) == [missing, VotersMissing((), 0)]

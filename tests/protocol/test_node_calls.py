@@ -11,6 +11,7 @@ import pytest
 from rapid.detection.alert import Alert, Status
 from rapid.detection.failure_detector import FailureDetector, WindowedDetector
 from rapid.errors import SettingsError, StateError
+from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import PROTOCOL_LEVEL, ClusterId, Member, NodeId
@@ -46,7 +47,7 @@ from rapid.settings import Settings
 from tests.protocol.fakes import named
 from tests.protocol.harness import at, view
 from tests.protocol.process import Process, decide, founder, member_of, removal, state_of
-from tests.protocol.situations import joining
+from tests.protocol.situations import joining, run
 
 LAN = Settings.lan()
 OTHER = NodeId(b"other process   ")
@@ -574,3 +575,26 @@ def test_a_member_reports_the_subjects_that_have_provably_ended() -> None:
     process.run_answered(5.6)
     assert process.reported == [subject]
     assert process.node._context.lease.has_stopped == {ended: True}
+
+
+def test_a_new_node_can_be_given_other_metadata() -> None:
+    node = Process(metadata={"role": "cache"}).node
+    node.start_with({"zone": "b"})
+    node.start(0.0)
+    assert view(node).member(at(0)).metadata == {"zone": "b"}
+
+
+def test_without_a_witness_no_address_is_silent_or_unrelated() -> None:
+    node = founder().node
+    assert node.find_silent_replicas(1.0) == []
+    assert not node.is_unrelated(at(1))
+
+
+@pytest.mark.parametrize("is_withdrawn", [False, True])
+def test_a_write_is_decided_unless_it_is_withdrawn_in_time(is_withdrawn: bool) -> None:
+    process, write = founder(), Value("key", 1, b"x")
+    process.node.write(write, None, 0.0)
+    if is_withdrawn:
+        process.node.withdraw_write(write)
+    run(process, 2.0)
+    assert bool(view(process.node).values) is not is_withdrawn

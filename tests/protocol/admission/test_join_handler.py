@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.levels import level_conflict
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
@@ -457,3 +458,11 @@ def test_a_crowd_is_verified_by_its_seed_instead_of_by_observers() -> None:
     seed.silence()
     refusals = [(token, message.detail) for token, message in seed.said() if isinstance(message, JoinReply)]
     assert refusals == [("to 1", "its host refused the connection")]
+
+
+def test_a_voter_reports_the_return_to_a_seat_on_all_rings() -> None:
+    observer, seat = Observer(), Member(at(9), NodeId.draw(Random(9)))
+    observer.enter(Configuration.of(CLUSTER, 6, observer.view.members, LAN.k, seats=(seat,)))
+    observer.observe(seat)
+    observer.answers(seat)
+    assert [(alert.subject, alert.rings) for alert in observer.reported()] == [(seat, (1 << LAN.k) - 1)]

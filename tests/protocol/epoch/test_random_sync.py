@@ -220,3 +220,17 @@ def test_a_crowd_without_votes_asks_its_few_voters_less_often(size, voters, me, 
     sync = RandomSync(Configuration.of(ClusterId(bytes(16)), 1, members, 3), at(me), settings, Random(1))
     sync.begin(0.0)
     assert sync.due == pytest.approx(pause or settings.quorum_timeout / ATTEMPTS_PER_TIMEOUT)
+
+
+@pytest.mark.parametrize(("lost", "pauses"), [(False, [1, 1, 1]), (True, [1, 2, 4])])
+def test_a_voter_backs_off_only_without_a_quorum_and_until_there_is_news(lost, pauses) -> None:
+    settings = Settings(probe_interval=1.0, quorum_timeout=60.0)
+    sync = RandomSync(state_of(2).configuration, at(0), settings, Random(1))
+
+    def draw_pause() -> float:
+        sync.draw((), 0.0, lost=lost)
+        return sync.due
+
+    for reset in (lambda: sync.restart(0.0), sync.stop, lambda: sync.on_heard(at(1))):
+        reset()
+        assert [draw_pause() for _ in pauses] == pauses

@@ -275,3 +275,11 @@ def test_the_parent_is_the_one_that_earlier_releases_choose(healthy):
     for member in order[1:]:
         subjects = VIEW.subjects(member)[:healthy]
         assert find_parent(VIEW, ROOT, subjects) == min(subjects, key=order.index)
+
+
+def test_a_waiting_root_tells_neither_itself_nor_reported_members():
+    root, reported = Proband(ROOT), {DEPUTY, next(one for one in VIEW.observers(DEPUTY) if one != ROOT)}
+    root.receive(1.0, alerts=tuple(map(down, sorted(reported))))
+    told = {to for _, to, batch in root.run(2.9) if not batch.alerts}
+    assert told
+    assert told.isdisjoint({ROOT, *reported})

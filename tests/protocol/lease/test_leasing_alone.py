@@ -12,6 +12,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.lease.drift import at_least, at_most
+from rapid.protocol.lease.keeper import FRESH
 from rapid.protocol.lease.leasing import Leasing
 from rapid.protocol.lease.own_lease import RETRY_AFTER
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, Probe
@@ -208,3 +209,33 @@ def test_a_query_shows_that_leases_are_needed() -> None:
     holder.context.lease.use(False, 0.0)
     holder.grant(5.0)
     assert holder.context.lease.is_needed(5.0)
+
+
+def test_a_member_takes_a_lease_from_the_end_of_the_embargo_on() -> None:
+    holder = Holder()
+    answer = Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True)
+    holder.context.embargo.until = 0.5
+    assert holder.hears(answer, 0.4) == []
+    assert holder.hears(answer, 0.5) == renewed(settled=True, installed=True)
+
+
+@pytest.mark.parametrize(("has_voted", "keepers"), [(False, 2), (True, 1)])
+def test_a_member_that_has_voted_retries_with_only_one_keeper(has_voted: bool, keepers: int) -> None:
+    holder = Holder(5)
+    holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
+    if has_voted:
+        holder.epoch.agreement.propose(Cut.of(), 0.0)
+        holder.context.outbox.drain()
+    holder.request()
+    assert len(holder.wake()) == keepers
+
+
+@pytest.mark.parametrize("collecting", [False, True])
+def test_a_keeper_reports_overdue_voters_to_an_epoch_that_collects(collecting, monkeypatch) -> None:
+    holder, reports, overdue = Holder(keeps=True), [], FRESH * LAN.lease
+    holder.wake()
+    monkeypatch.setattr(Epoch, "collecting", collecting)
+    monkeypatch.setattr(Epoch, "on_voters_silent", lambda _, now: reports.append(now))
+    for now in (overdue - 0.01, overdue):
+        holder.leasing.check_voters(now)
+    assert reports == [overdue] * collecting

@@ -10,7 +10,7 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import Endpoint, NodeId
+from rapid.overlay.member import LEVEL_0_2, LEVEL_0_5, Endpoint, NodeId
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.own_lease import (
     EARLIER,
@@ -415,3 +415,34 @@ def test_an_answer_with_old_grants_is_renewed_by_the_last_call() -> None:
     own = using()
     answer(own, own.ask(10.0)[1], 10.0, age=1.1)
     assert own.due == pytest.approx(own.until - LAST_CALL * T)
+
+
+def view_at(level: int, voters: int = 5) -> Configuration:
+    members = [replace(named(n), node_id=NodeId.draw(Random(n), level), votes=n < voters) for n in range(5)]
+    return Configuration.of(CLUSTER, 7, members, 10)
+
+
+@pytest.mark.parametrize(("level", "lacks"), [(LEVEL_0_5 - 1, False), (LEVEL_0_5, True)])
+def test_a_member_says_that_it_lacks_a_lease_only_if_all_understand_that(level: int, lacks: bool) -> None:
+    assert using(view=view_at(level)).is_lacking(11.0 + T) is lacks
+
+
+@pytest.mark.parametrize(("level", "asks"), [(LEVEL_0_2 - 1, False), (LEVEL_0_2, True)])
+def test_a_neighbour_without_a_vote_is_asked_only_if_it_can_be_a_keeper(level: int, asks: bool) -> None:
+    own = using(view=view_at(level, voters=1))
+    own.ask(10.0)
+    assert (own.ask(own.due)[0] != [KEEPERS[0]]) is asks
+
+
+def test_after_a_slow_answer_a_retry_waits_for_a_third_of_the_remaining_lease() -> None:
+    own = using()
+    answer(own, own.ask(10.0)[1], 10.4)
+    own.ask(10.5)
+    assert own.due == pytest.approx(10.5 + (own.until - 10.5) / 3)
+
+
+def test_without_a_lease_a_retry_waits_twice_as_long_as_the_slowest_answer() -> None:
+    own = using()
+    answer(own, own.ask(10.0)[1], 10.4)
+    own.ask(own.until)
+    assert own.due == pytest.approx(own.until + 0.8)

@@ -309,3 +309,10 @@ def test_each_other_cluster_is_counted_once():
     for cluster_id in (ELSEWHERE, FORMER, ELSEWHERE):
         process.hears(ack(5, cluster_id=cluster_id))
     assert process.node.stats["other_clusters_found"] == len(process.events(OtherClusterFound)) == 2
+
+
+def test_a_higher_rival_is_the_destination_until_the_embargo_ends():
+    process = member(1, 9)
+    process.hears(ack(5), 1.0)
+    rivals, ends = process.node._parts.rivals, embargo_of(process).until
+    assert [rivals.destination(now) for now in (ends - 0.1, ends)] == [STRANGER, None]
