@@ -138,9 +138,9 @@ class Configuration:
         """
         return map(itemgetter(summary), self._pages)
 
-    def summarise_metadata(self, summary: Summary[_T]) -> list[_T]:
+    def summarise_metadata(self, summary: Summary[_T]) -> Iterator[_T]:
         """Do the same as :meth:`summarise`, but skip the groups in which no member has metadata."""
-        return [page[summary] for page in self._pages if page[count_entries]]
+        return map(itemgetter(summary), filter(itemgetter(count_entries), self._pages))
 
     @property
     def flaw(self) -> str | None:
