@@ -118,7 +118,7 @@ class Stage:
             self.feed.publish(item)
             if isinstance(item, ViewChange | ViewGap):
                 installed = Mock(cluster_id=item.view.cluster_id, version=item.view.version, level=4)
-                installed.summarise.return_value = ()
+                installed.summarise_metadata.return_value = ()
                 self.lease.on_installed(Installed(installed, None, 0))
                 if self.others_follow and self.driver.uses_lease:
                     self._renew(
