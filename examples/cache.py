@@ -39,9 +39,10 @@ class Cache:
 
     async def handle(self, request: web.Request) -> web.Response:
         key, body = request.match_info["key"], await request.read()
+        if not (version := request.query.get("version", "0")).isdecimal():
+            raise web.HTTPBadRequest(text="version must be a number")
         # wait for the view that locate() used; replicas with different views could redirect in a loop
-        version = int(request.query.get("version", 0))
-        await self.cluster.wait_for(predicate=lambda view: view.version >= version, timeout=5)
+        await self.cluster.wait_for(predicate=lambda view: view.version >= int(version), timeout=5)
         view = self.cluster.view
         if self.cluster.status.state is rapid.MemberState.EVICTED or not ring_of(view).members:
             raise web.HTTPServiceUnavailable

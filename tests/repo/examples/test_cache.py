@@ -71,6 +71,12 @@ async def test_the_keys_outlive_the_process_that_got_them(start, session):
     assert (await second.status(), second.log) == (0, "")
 
 
+async def test_a_version_that_is_no_number_is_a_bad_request(start, session):
+    *_, url = await start()
+    async with session.get(f"{url}/key?version=x") as response:
+        assert response.status == 400
+
+
 async def test_an_evicted_replica_serves_nothing_stale_and_still_hands_off_later(start, session):
     async with (
         rapid.Cluster("127.0.0.1:0") as member,
