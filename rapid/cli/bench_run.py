@@ -213,9 +213,11 @@ def _run(args: argparse.Namespace) -> int:
     machine = read_machine()
     asked = _plan(args, machine)
     if args.inventory is None:
-        real = (plan for plan in asked.plans() if any(plan.system == peer.name for peer in args.peers))
+        real = [plan for plan in asked.plans() if any(plan.system == peer.name for peer in args.peers)]
         for line in dict.fromkeys(capacity.require_room(plan, machine) for plan in real):
             show(line, sys.stderr)
+        for warning in capacity.list_overloads(real, machine):
+            _warn(warning)
         allow_all_descriptors()
     _warn_of_surroundings(args)
     for warning in asked.list_warnings():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from rapid._tools.bench.addresses import PORTS
@@ -52,6 +52,16 @@ def choose_layout(nodes: int, peers: Sequence[Peer], machine: Machine) -> Layout
         return Layout()
     fits = all(estimate(peer, nodes, Layout()).memory <= machine.memory for peer in peers)
     return Layout() if fits and nodes < _PER_CORE * machine.cores else CROWDED
+
+
+def list_overloads(plans: Iterable[Plan], machine: Machine) -> list[str]:
+    """Return a warning for each size that has more separate processes than the cores can run."""
+    return [
+        f"{nodes} separate processes overload {machine.cores} cores: each run takes minutes, and may time"
+        f" out; for bootstrap and crash, --members-per-process {CROWDED.members_per_process} is much faster"
+        for nodes in sorted({plan.nodes for plan in plans if plan.layout.is_plain})
+        if nodes >= _PER_CORE * machine.cores
+    ]
 
 
 def estimate(peer: Peer, nodes: int, layout: Layout, victims: int = 0) -> Needs:

@@ -79,6 +79,13 @@ def test_what_cannot_fit_is_refused(asked, resource):
     assert refused.value.resource == resource
 
 
+def test_only_separate_processes_that_overload_the_cores_cause_a_warning():
+    plans = [plan(250, Layout()), plan(500, Layout()), plan(500, Layout(), "memberlist"), plan(2000)]
+    (warning,) = capacity.list_overloads(plans, MACHINE)
+    assert warning.startswith("500 separate processes overload 2 cores")
+    assert not capacity.list_overloads(plans, replace(MACHINE, cores=8))
+
+
 @pytest.mark.parametrize(
     "arguments",
     ["churn --slow 2", "crash --slow 2 --peers pekko", "crash --nodes 20 --kill 10", "crash --nodes 20000"],
