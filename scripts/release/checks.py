@@ -50,8 +50,10 @@ def _list_mutated():
 
 
 CHECKS = {
-    "members": _worlds("[worlds of real members](#worlds-of-real-members)", "members", 6),
-    "crossed": _worlds("[all features at once](#crossed-worlds) under random faults", "crossed", 20),
+    "members": _worlds("[worlds of real members](#worlds-of-real-members)", "members", 6, "--replay 10"),
+    "crossed": _worlds(
+        "[all features at once](#crossed-worlds) under random faults", "crossed", 20, "--replay 10"
+    ),
     "locks": _worlds("[locks](lock-proof.md) under random faults", "locks", 6),
     "leases": _worlds("healthy owners keep their leases while others fail", "leases", 2),
     "hundreds": _worlds("[large worlds](#large-worlds) of 22 to 300 members", "large", 30),

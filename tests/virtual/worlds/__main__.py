@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.virtual.worlds.availability import Availability
-from tests.virtual.worlds.kinds import KINDS
+from tests.virtual.worlds.kinds import EXPECTED, KINDS, MANY
 
 ROOT = Path(__file__).parents[3]
 
@@ -123,7 +123,10 @@ def main(arguments=None):
         chosen = list(digests.items())[:: max(1, len(digests) // options.replay)][: options.replay]
         differing = replay(dict(chosen), options.jobs, options.world)
         print(f"{len(differing)} of {len(chosen)} replayed worlds differ", *differing)
-    return 1 if failed or differing else 0
+    absent = [name for name in EXPECTED.get(options.kind, ()) if len(digests) >= MANY and not counts[name]]
+    if absent:
+        print("no world had:", ", ".join(absent))
+    return 1 if failed or differing or absent else 0
 
 
 if __name__ == "__main__":

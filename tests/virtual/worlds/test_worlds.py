@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
-import sys
+from functools import wraps
 from itertools import count, islice
 from random import Random
 
 import pytest
 
-from tests.support.processes import run_command
-from tests.virtual.worlds.__main__ import ROOT, replay
+from tests.virtual.worlds.__main__ import main, replay
+from tests.virtual.worlds.kinds import KINDS, Result
 from tests.virtual.worlds.plan import draw_plan
 from tests.virtual.worlds.planted import PLANTED
 from tests.virtual.worlds.run import run_seed
@@ -32,30 +31,11 @@ def test_worlds_repeat_in_another_process() -> None:
     assert replay(digests | {34: digests[30]}) == [34]
 
 
-@pytest.mark.verify
-@pytest.mark.bulk
-def test_many_worlds_keep_all_promises() -> None:
-    command = [
-        sys.executable,
-        "-m",
-        "tests.virtual.worlds",
-        "--seeds",
-        "100-1099",
-        "--jobs",
-        "2",
-        "--replay",
-        "40",
-    ]
-    ran = run_command(*command, cwd=ROOT, check=False)
-    assert ran.returncode == 0, ran.stdout + ran.stderr
-    for occurrence in (
-        "states moved",
-        "calls that met a move",
-        "nested calls",
-        "failovers",
-        "ticks were missed",
-    ):
-        assert re.search(f"{occurrence} [1-9]", ran.stdout), f"no world had {occurrence}"
+def test_a_large_batch_fails_if_its_worlds_test_nothing(monkeypatch, capsys) -> None:
+    monkeypatch.setitem(KINDS, "members", wraps(KINDS["members"])(lambda seed, options: Result({})))
+    assert main(["members", "--seeds", "0-9", "--jobs", "1"]) == 0
+    assert main(["members", "--seeds", "0-299", "--jobs", "1"]) == 1
+    assert "no world had: states moved" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import sys
-
 import pytest
 
 from rapid._features.messaging.inbox import Inbox
@@ -12,9 +9,7 @@ from rapid._features.work.guard import Guard
 from rapid._features.work.leftovers import Leftovers
 from rapid._features.work.task_reporter import TaskReporter
 from rapid.protocol.lease import ownership
-from tests.support.processes import run_command
 from tests.virtual.worlds import planted
-from tests.virtual.worlds.__main__ import ROOT
 from tests.virtual.worlds.crossed.run import run_seed
 
 
@@ -23,16 +18,6 @@ def test_a_crossed_world_keeps_all_promises(seed) -> None:
     outcome = run_seed(seed)
     hint = f"python -m tests.virtual.worlds --crossed --timeline --seeds {seed}"
     assert not outcome.violations, f"{outcome}\nto shrink it: {hint}"
-
-
-@pytest.mark.verify
-@pytest.mark.bulk
-def test_many_crossed_worlds_keep_all_promises() -> None:
-    options = ["--crossed", "--seeds", "100-599", "--jobs", "2", "--replay", "20"]
-    ran = run_command(sys.executable, "-m", "tests.virtual.worlds", *options, cwd=ROOT, check=False)
-    assert ran.returncode == 0, ran.stdout + ran.stderr
-    for occurrence in ("states moved", "turns: lock", "calls: NotExecuted", "calls: OutcomeUnknown"):
-        assert re.search(f"{occurrence} [1-9]", ran.stdout), f"no world had {occurrence}"
 
 
 def old_leases_are_not_waited_for(plant):
