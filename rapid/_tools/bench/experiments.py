@@ -45,14 +45,14 @@ async def bootstrap(trial: Trial, options: Options) -> None:
     """All processes join at once. In the following pause no view should change."""
     await trial.form()
     await trial.wait(options["settle"], "settling")
-    trial.measure("settled", memory=True)
+    trial.measure_last("settled")
 
 
 async def bootstrap_cold(trial: Trial, options: Options) -> None:
     """All processes start and join at once. The time includes their start."""
     await trial.form_cold()
     await trial.wait(options["settle"], "settling")
-    trial.measure("settled", memory=True)
+    trial.measure_last("settled")
 
 
 async def crash(trial: Trial, options: Options) -> None:
@@ -99,6 +99,13 @@ async def churn(trial: Trial, options: Options) -> None:
     trial.measure("settled")
 
 
+async def _bootstrap_first(trial: Trial, options: Options) -> None:
+    """A bootstrap whose cluster keeps running for the next phase."""
+    await trial.form()
+    await trial.wait(options["settle"], "settling")
+    trial.measure("settled", memory=True)
+
+
 async def _idle_later(trial: Trial, options: Options) -> None:
     """Pause a second time, so that a short ``settle`` keeps the faster probes of a new view out of idle."""
     await trial.wait(options["settle"], "settling")
@@ -126,7 +133,13 @@ def _chain(names: Sequence[str]) -> Steps:
     return run
 
 
-_PHASES = {"bootstrap": bootstrap, "idle": _idle_later, "crash": crash, "freeze": freeze, "churn": churn}
+_PHASES = {
+    "bootstrap": _bootstrap_first,
+    "idle": _idle_later,
+    "crash": crash,
+    "freeze": freeze,
+    "churn": churn,
+}
 SEQUENCES = {
     "bootstrap-crash": ("bootstrap", "crash"),
     "lifecycle": ("bootstrap", "idle", "crash"),

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from rapid._base.system.processes import KILL
 from rapid._tools.agent.fleet import AgentProcess
 from rapid._tools.agent.reports import Report
-from rapid._tools.bench.deployment import Deployment
+from rapid._tools.bench.deployment import Deployment, LocalDeployment
 from rapid._tools.bench.fault_delay import draw_delays
 from rapid._tools.bench.meter import Moment
 from rapid._tools.bench.network import Direction
@@ -127,6 +127,13 @@ class Trial:
         moment = self.deployment.measure(name, running, memory=memory)
         self.moments.append(moment)
         return moment
+
+    def measure_last(self, name: str) -> None:
+        """Measure everything, including memory. The cluster cannot be used afterwards."""
+        if isinstance(self.deployment, LocalDeployment):
+            # beside hundreds of busy processes, this one would need minutes to read their memory
+            self.deployment.suspend(self.members)
+        self.measure(name, memory=True)
 
     async def form(self, *, with_faulty: bool = False) -> None:
         """Start all members, then let them join. Records the moments ``released`` and ``formed``.

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from rapid import Settings
-from rapid._tools.bench import calibration, capacity, report
+from rapid._tools.bench import calibration, capacity, experiments, report
 from rapid._tools.bench.addresses import free_addresses
 from rapid._tools.bench.beside_paper import list_exhibits
 from rapid._tools.bench.capacity import CROWDED, CapacityError, Machine
@@ -30,6 +30,7 @@ from rapid._tools.bench.store import FAILED, OK, Plan, Store
 from rapid._tools.bench.testbed import LocalTestbed
 from rapid.cli import main
 from rapid.errors import RapidError
+from tests.support.waiting import until
 
 from .fakes import ORIGIN, RUN, bootstrap_of_three, environment, missing, moment, only, process
 
@@ -156,6 +157,20 @@ def test_a_run_that_times_out_is_stored_with_its_views(store, monkeypatch):
     assert (run.outcome, run.moments[-1].name) == (FAILED, "failed")
     assert [member.views[-1][1] for member in run.members()] == [3, 3, 3]
     assert "0 of 3" in run.problem
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_members_leave_the_cpu_to_the_last_measurement_of_a_bootstrap(store, monkeypatch):
+    async def check(trial, options):
+        await experiments.bootstrap(trial, options)
+        files = [Path(f"/proc/{agent.process.pid}/status") for agent in trial.members]
+        await until(lambda: all("T (stopped)" in file.read_text() for file in files))
+
+    monkeypatch.setitem(EXPERIMENTS, "bootstrap", Experiment("", check, ()))
+    run_plans([plan(2, Layout(), settle=0)], None, LocalTestbed(ORIGIN, {}), store, store.session(ORIGIN))
+    (run,) = load(store)
+    assert run.outcome == OK
+    assert [rss > 0 for rss, _ in run.at("settled").memory.values()] == [True, True]
 
 
 _COUNT_HITS = """
