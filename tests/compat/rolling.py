@@ -65,6 +65,8 @@ class Upgrade:
         self._workers.record("settled")
 
     def _end(self, host):
+        if host not in self._workers.running:
+            self._fail(f"member {host} has ended by itself")
         self._workers.terminate(host)
         self._wait(f"the end of member {host}", lambda: host not in self._workers.running)
         self._list_replicas()

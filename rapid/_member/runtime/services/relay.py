@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
-from rapid._member.transport.calls.frames import NAME_LIMIT
+from rapid._member.transport.calls import NAME_LIMIT
 from rapid.errors import NotExecuted, ServiceAbsent, StateError, WireError
 
 if TYPE_CHECKING:

@@ -1,4 +1,8 @@
-"""Requests and responses between members. Only members that use calls import this module."""
+"""Requests and responses between members. Only members that use calls import this module.
+
+Either thread of a member may be the first to do so. Other modules therefore import only the package: a thread
+that began with a submodule would take the two import locks in the opposite order.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ if TYPE_CHECKING:
         def member(self, endpoint: Endpoint) -> Member | None: ...
 
 
-__all__ = ["PAYLOAD_LIMIT", "Calls"]
+__all__ = ["NAME_LIMIT", "PAYLOAD_LIMIT", "Calls"]
 
 IDLE_TIMEOUT = 30.0
 """Seconds without a call after which a connection is closed; it may take twice as long."""
