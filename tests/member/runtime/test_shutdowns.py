@@ -10,9 +10,8 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid import Settings, blocking
+from rapid.errors import MissingExtraError
 from rapid.integrations.grpc_channel import FollowingChannel
-from rapid.integrations.opentelemetry import Instrumentation
-from rapid.integrations.prometheus import ClusterCollector
 from rapid.testing import virtual
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -209,10 +208,16 @@ def list_warnings(logs):
     return [entry for entry in logs if entry["log_level"] in ("warning", "error")]
 
 
+def import_adapter(name):
+    """The checks of other interpreters and dependencies run this file without the extras."""
+    return pytest.importorskip(f"rapid.integrations.{name}", exc_type=MissingExtraError)
+
+
 async def test_adapters_follow_the_view_quietly_after_all_other_tasks_were_cancelled(logs):
+    prometheus, opentelemetry = import_adapter("prometheus"), import_adapter("opentelemetry")
     earlier = asyncio.all_tasks()
     async with rapid.Cluster("127.0.0.1:0") as cluster, FollowingChannel(cluster, "grpc") as channel:
-        collector, telemetry = ClusterCollector(cluster), Instrumentation(cluster)
+        collector, telemetry = prometheus.ClusterCollector(cluster), opentelemetry.Instrumentation(cluster)
         await asyncio.sleep(0)
         await cancel_and_await(asyncio.all_tasks() - earlier)
         assert not list_warnings(logs)
@@ -225,8 +230,8 @@ async def test_adapters_follow_the_view_quietly_after_all_other_tasks_were_cance
 
 
 def test_an_adapter_warns_if_its_loop_has_ended_before_its_member(logs):
-    cluster = rapid.Cluster("127.0.0.1:0")
-    ClusterCollector(cluster)
+    prometheus, cluster = import_adapter("prometheus"), rapid.Cluster("127.0.0.1:0")
+    prometheus.ClusterCollector(cluster)
     asyncio.run(cluster.start())
     for value in "ab":
         asyncio.run(cluster.update(metadata={"key": value}))
