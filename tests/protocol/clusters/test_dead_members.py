@@ -18,10 +18,16 @@ from tests.virtual.availability.grid import STORIES
         ("silent/starved/5", 23.0),
         ("one-way/starved/3", 30.0),
         ("killed/starved/10/leases", 30.0),
-        pytest.param("silent/spike/50", 9.5, marks=pytest.mark.verify),
+        pytest.param("silent/spike/50", 11.5, marks=pytest.mark.verify),
     ],
 )
 def test_a_dead_member_goes_in_time_and_alone(cell, seconds):
     runs = [STORIES[cell](seed) for seed in range(5)]
     assert median(run["stayed"] for run in runs) <= seconds
     assert not any(run["evictions"] for run in runs)
+
+
+@pytest.mark.verify
+def test_a_spike_is_not_taken_for_overload_while_timers_are_punctual(monkeypatch):
+    monkeypatch.setattr("tests.virtual.availability.grid.delay_timers", lambda *_: None)
+    assert median(STORIES["silent/spike/50"](seed)["stayed"] for seed in range(5)) <= 9.5
