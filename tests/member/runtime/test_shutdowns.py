@@ -80,8 +80,10 @@ def cancel_in_finally(member):
 def run_until_stopped(member, shut_down):
     loop = asyncio.new_event_loop()
     try:
-        main = loop.create_task(member(loop.stop))
-        loop.run_forever()
+        ready = loop.create_future()
+        main = loop.create_task(member(lambda: ready.set_result(None)))
+        loop.run_until_complete(asyncio.wait([main, ready], return_when=asyncio.FIRST_COMPLETED))
+        assert not main.done(), main.result()
         shut_down(loop, [main, *asyncio.all_tasks(loop) - {main}])
         assert main.cancelled()
     finally:
