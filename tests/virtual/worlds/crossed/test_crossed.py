@@ -75,7 +75,7 @@ def gaps_are_not_told(plant):
     ],
 )
 def test_a_planted_bug_breaks_its_promise(bug, promise) -> None:
-    for seed in range(60):
+    for seed in (78, *range(59)):  # few worlds lose the response of a call that has run, as 78 does
         with pytest.MonkeyPatch.context() as plant:
             bug(plant)
             if promise in run_seed(seed).promises:
