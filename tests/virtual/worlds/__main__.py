@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.virtual.worlds.availability import Availability
-from tests.virtual.worlds.kinds import EXPECTED, KINDS, MANY
+from tests.virtual.worlds.kinds import FULL_BATCH, KINDS, REQUIRED_EVENTS
 
 ROOT = Path(__file__).parents[3]
 
@@ -123,7 +123,8 @@ def main(arguments=None):
         chosen = list(digests.items())[:: max(1, len(digests) // options.replay)][: options.replay]
         differing = replay(dict(chosen), options.jobs, options.world)
         print(f"{len(differing)} of {len(chosen)} replayed worlds differ", *differing)
-    absent = [name for name in EXPECTED.get(options.kind, ()) if len(digests) >= MANY and not counts[name]]
+    required = REQUIRED_EVENTS.get(options.kind, ()) if len(digests) >= FULL_BATCH else ()
+    absent = [name for name in required if not counts[name]]
     if absent:
         print("no world had:", ", ".join(absent))
     return 1 if failed or differing or absent else 0

@@ -111,12 +111,12 @@ KINDS = {
     one.__name__: one
     for one in (protocol, members, crossed, locks, leases, large, containers, planned, faulty)
 }
-EXPECTED = {
+REQUIRED_EVENTS = {
     "members": ("states moved", "calls that met a move", "nested calls", "failovers", "ticks were missed"),
     "crossed": ("states moved", "turns: lock", "calls: NotExecuted", "calls: OutcomeUnknown"),
 }
-"""What must occur in a batch of ``MANY`` worlds, or else some promises hold without having been tested."""
-MANY = 300
+"""The events that a full batch must contain. Without them, it would leave some promises untested."""
+FULL_BATCH = 300
 
 
 def _convert(outcome):
