@@ -16,7 +16,7 @@ class Check(NamedTuple):
     minutes: int
     """An estimate for two cores."""
     resumes: bool = False
-    """Whether it is one run of pytest, of which a second attempt omits the tests that have passed."""
+    """Whether it runs pytest once, so that a second attempt can omit the tests that have passed."""
     reads: tuple[str, ...] = LIBRARY
     """The files and folders that it depends on in addition to those that it imports from the checkout.
 
@@ -88,7 +88,7 @@ CHECKS = {
     "compat": _compat(
         "their names and files, and old and new dependencies", "--only beside upgrade release mixed tests", 10
     ),
-    "network": Check("real processes under network faults (needs root)", "make network", 30, reads=()),
+    "network": Check("real processes under network faults (needs root)", "make network", 40, resumes=True),
     "web": Check(
         "real clients and web servers, through restarts and kills", "make web", 6, reads=("examples",)
     ),
