@@ -59,6 +59,15 @@ def test_who_has_a_seat_after_a_cut(before, cut, seats):
     assert not {seat.endpoint for seat in seats} & set(after.endpoints)
 
 
+@pytest.mark.parametrize("size", [3, 600])
+def test_whoever_votes_or_has_a_seat_has_an_index_of_their_own(size):
+    seats = [voter(size), voter(size + 1)]
+    mine = cluster(*(voter(number, votes=number % 3 > 0) for number in range(size)), seats=seats)
+    assert list(map(mine.voter_index, mine.voters)) == list(range(size * 2 // 3 + len(seats)))
+    stranger = at(size + 2)
+    assert (mine.voter_index(stranger), mine.participant(stranger)) == (None, None)
+
+
 def test_a_seat_keeps_only_the_level_of_its_metadata_and_survives_the_wire():
     upgraded = voter(0, level=2, metadata={LEVEL_KEY: "3", "zone": "a"})
     after = (
