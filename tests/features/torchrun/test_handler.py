@@ -1,4 +1,4 @@
-"""The contract of RendezvousHandler with real PyTorch, on loopback. Run by ``make torchrun``."""
+"""The contract of RendezvousHandler with real PyTorch, on loopback. Run by ``make torchrun-handler``."""
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
@@ -42,14 +42,14 @@ def test_a_group_shares_a_store_and_an_arrival_waits_until_the_exit_barrier(crea
     from torch.distributed.elastic.agent.server.api import _TERMINAL_STATE_SYNC_ID
     from torch.distributed.elastic.utils.store import _barrier_nonblocking
 
-    first, second, late = (create(2, 3) for _ in range(3))
+    first, second = create(2, 3), create(2, 3)
     assert isinstance(first, api.RendezvousHandler)
     a, b = gather([first, second])
     assert ({a.rank, b.rank}, a.world_size, a.bootstrap_store_info) == ({0, 1}, 2, b.bootstrap_store_info)
     a.store.set("key", "value")
     assert (b.store.get("key"), first.num_nodes_waiting()) == (b"value", 0)
     with ThreadPoolExecutor(1) as pool:
-        waiting = pool.submit(late.next_rendezvous)
+        waiting = pool.submit(create(2, 3).next_rendezvous)
         wait_until(lambda: first.num_nodes_waiting() == 1)
         _barrier_nonblocking(b.store, 2, _TERMINAL_STATE_SYNC_ID)
         assert first.num_nodes_waiting() == 0
@@ -61,8 +61,9 @@ def test_a_group_shares_a_store_and_an_arrival_waits_until_the_exit_barrier(crea
 
 
 def test_a_failure_stops_the_other_node_and_fails_the_spare(create):
-    failing, other, spare = (create(2, 2) for _ in range(3))
+    failing, other = create(2, 2), create(2, 2)
     gather([failing, other])
+    spare = create(2, 2)
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(spare.next_rendezvous)
         wait_until(spare._rounds._is_spare)
