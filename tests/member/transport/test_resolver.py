@@ -16,6 +16,7 @@ from rapid._member.transport.resolver import LOOKUPS, LOOKUPS_DELAYED, Resolver
 from rapid.overlay.member import Endpoint
 from tests.member.transport.names import Names, loopbacks
 from tests.support.library_loop import on_library_loop
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 from .authority import CertificateAuthority
@@ -46,8 +47,7 @@ async def test_all_addresses_of_a_name_are_tried(names: Names) -> None:
 @on_library_loop
 async def test_nobody_listens_when_nobody_does_at_any_address(names: Names) -> None:
     names.addresses["cache.example"] = ["127.0.0.1"]
-    async with peer() as gone:
-        nobody = Endpoint("cache.example", gone.me.port)
+    nobody = Endpoint("cache.example", free_port())
     async with peer() as a:
         for count in (1, 2):
             a.say(nobody)

@@ -25,6 +25,7 @@ from rapid.proto import rapid_pb2 as pb
 from rapid.protocol.messages import Message, Restarted, Snapshot
 from rapid.settings import Settings
 from tests.support.library_loop import on_library_loop
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 NODE = NodeId(b"n" * 16)
@@ -141,8 +142,7 @@ async def test_a_closed_transport_keeps_no_connection_in_a_process_that_lives_on
 
 @on_library_loop
 async def test_a_refused_port_is_reported_as_refused() -> None:
-    async with peer() as gone:
-        nobody = gone.me
+    nobody = Endpoint("127.0.0.1", free_port())
     async with peer() as a:
         a.say(nobody, 2)
         await until(lambda: a.failures)
@@ -242,8 +242,7 @@ async def test_a_restart_on_the_same_address_is_reached() -> None:
 
 @on_library_loop
 async def test_failures_do_not_spin() -> None:
-    async with peer() as gone:
-        nobody = gone.me
+    nobody = Endpoint("127.0.0.1", free_port())
     async with peer() as a:
         # a node that sends again as soon as it hears of a failure
         again = a.transport._failed

@@ -12,6 +12,7 @@ from rapid.protocol.messages import Restarted
 from tests.member.transport.authority import CertificateAuthority
 from tests.member.transport.test_transport import NODE, peer
 from tests.support.library_loop import on_library_loop
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 from .clients import CLIENTS, call, client, frame
@@ -134,8 +135,7 @@ async def test_a_server_that_does_not_like_our_certificate(
 @on_library_loop
 async def test_a_port_that_nobody_listens_on_is_refused_as_ever(authority: CertificateAuthority) -> None:
     tls = authority.tls()
-    async with peer(tls=tls) as gone:
-        nobody = gone.me
+    nobody = Endpoint("127.0.0.1", free_port())
     async with peer(tls=tls) as a:
         a.say(nobody)
         await until(lambda: a.failures)
