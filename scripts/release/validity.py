@@ -1,6 +1,6 @@
 """Decides whether the result of a long check is still valid. It needs only the standard library.
 
-A check depends on the modules that it has imported, on the data files of their packages, and on its
+A check depends on the modules that it has imported, on their scripts and data files, and on its
 ``reads``. The byte code shows the imports of all its processes, whatever their environment variables.
 """
 
@@ -36,7 +36,12 @@ class Checkout:
     def describe_dependencies(self, check):
         """Return the fields of a result that say what the check has used since ``forget_imports``."""
         imported = [one for one in self._modules if self._has_byte_code(one)]
-        paths = {*check.reads, *map(str, imported), *self._list_data(imported)}
+        paths = {
+            *check.reads,
+            *map(str, imported),
+            *self._list_data(imported),
+            *self._list_programs(imported),
+        }
         if not any(one.parts[0] in LIBRARY for one in imported):
             paths.update(LIBRARY)  # it must have run a copy
         paths = sorted(path for path in paths if paths.isdisjoint(map(str, PurePosixPath(path).parents)))
@@ -53,6 +58,14 @@ class Checkout:
 
     def _has_byte_code(self, module):
         return any((self._root / module.parent / "__pycache__").glob(f"{module.stem}.*.pyc"))
+
+    def _list_programs(self, imported):
+        """Yield the files in or below a module's folder that it names. A script leaves no byte code."""
+        for module in imported:
+            for name in re.findall(r'"(\w+\.py)"', (self._root / module).read_text(encoding="utf-8")):
+                yield from (
+                    str(one) for one in self._modules if one.name == name and module.parent in one.parents
+                )
 
     def _list_data(self, imported):
         """Yield the data files of each package of which more than ``__init__.py`` was imported."""

@@ -82,7 +82,9 @@ TREE = {
     "rapid/messages/__init__.py": "",
     "rapid/messages/block.py": "import rapid.core",
     "tests/__init__.py": "",
-    "tests/locks.py": "import rapid.locks.block",
+    "tests/locks.py": 'import rapid.locks.block; PROGRAM = "worker.py"',
+    "tests/programs/worker.py": "",
+    "tests/programs/other.py": "",
     "deploy/a.yaml": "image: agent:1.2.0.dev0",
 }
 
@@ -107,6 +109,8 @@ def test_a_change_voids_only_the_results_that_depend_on_it(featured, tmp_path):
         "rapid/messages/block.py": "messages copied whole",
         "rapid/unused.py": "copied whole",
         "tests/locks.py": "locks",
+        "tests/programs/worker.py": "locks",
+        "tests/programs/other.py": "",
         "deploy/a.yaml": "messages",
         "README.md": "",
     }
