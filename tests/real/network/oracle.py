@@ -126,10 +126,12 @@ def _find_windows(entries, clusters, seed_hosts):
         seekers = {founder} if founder in world.hosts else world.members(younger)
         living = world.members(older) - {founder}
         hidden = living and seekers and not any(world.answers(a, b) for a in seekers for b in living)
-        if now > first_work and living and world.members(younger):
-            hidden = hidden or not world.can_meet_at_a_seed(older, younger, seed_hosts)
         # a stopped founder excuses nothing, but it cannot use its time to heal either
-        if hidden or (now <= end and seekers and seekers <= world.stopped):
+        delayed = now <= end and seekers and seekers <= world.stopped
+        is_first_window = now <= first_work or (begin <= first_work and now <= end)
+        both_work = now > first_work and living and world.members(younger)
+        apart = both_work and not world.can_meet_at_a_seed(older, younger, seed_hosts)
+        if apart or (is_first_window and (hidden or delayed)):
             begin, end = (begin if now <= end else now), inf
         elif end == inf:
             end = now + HEALING

@@ -93,6 +93,15 @@ SUSPENSION = [entry(40, "stop", "seed"), entry(50, "resume", "seed")]
         pytest.param(PARTITION + SUSPENSION, [0, 3], 50, False, id="the new cluster has another seed"),
         pytest.param(PARTITION, [0], 50, False, id="the seed runs"),
         pytest.param(SUSPENSION, [0], 50, False, id="the founder was never hidden"),
+        pytest.param([*PARTITION, links(40, CUT)], [0], 50, True, id="the only seed is cut off"),
+        pytest.param([*PARTITION, links(40, CUT)], [0, 3], 50, False, id="only the founder is cut off"),
+        pytest.param(
+            [*PARTITION, *SUSPENSION, links(40, [[3, 1, 100], [3, 2, 100]]), links(41, [])],
+            [0, 3],
+            55,
+            False,
+            id="only the founder stays stopped",
+        ),
     ],
 )
 def test_two_clusters_may_overlap_again_while_no_seed_connects_them(faults, seed_hosts, until, is_excused):
