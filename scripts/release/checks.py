@@ -52,11 +52,11 @@ def _list_mutated():
 CHECKS = {
     "members": _worlds("[worlds of real members](#worlds-of-real-members)", "members", 6, "--replay 10"),
     "crossed": _worlds(
-        "[all features at once](#crossed-worlds) under random faults", "crossed", 20, "--replay 10"
+        "[all features at once](#crossed-worlds) under random faults", "crossed", 6, "--replay 10"
     ),
     "locks": _worlds("[locks](lock-proof.md) under random faults", "locks", 6),
     "leases": _worlds("healthy owners keep their leases while others fail", "leases", 2),
-    "hundreds": _worlds("[large worlds](#large-worlds) of 22 to 300 members", "large", 30),
+    "hundreds": _worlds("[large worlds](#large-worlds) of 22 to 300 members", "large", 15),
     "containers": _worlds("a service on a container platform", "containers", 6, "--platform api"),
     "planned": _worlds("`rapid status` during planned changes", "planned", 3),
     "faulty": _worlds("`rapid status` after a fault", "faulty", 3),
@@ -70,12 +70,12 @@ CHECKS = {
         reads=_list_mutated(),
     ),
     "windows": Check("the portable tests and the README's programs under Wine", "make windows", 10),
-    "macos": Check("the portable tests under an imitation of macOS", "make macos", 5),
+    "macos": Check("the portable tests under an imitation of macOS", "make macos", 2),
     "slow": Check("slow cases and the paper's cluster sizes", "make verify-cases", 35, resumes=True),
     "bulk": Check(
         "hundreds of seeds, and [exhaustive searches](#exhaustive-search)",
         'make verify-cases CASES="verify and bulk"',
-        90,
+        50,
         resumes=True,
     ),
     "properties": Check("property tests with more examples", "make verify-properties", 8, resumes=True),
@@ -83,8 +83,8 @@ CHECKS = {
         release: _compat(f"the tests and programs of {release}", f"--only behaviour --releases {release}", 7)
         for release in reversed(list(COMMITS)[-2:])
     },
-    "rolling": _rolling("[the last two releases](#earlier-releases)", list(COMMITS)[-2:], 5),
-    "rolling-older": _rolling("older releases", list(COMMITS)[1:-2], 7),
+    "rolling": _rolling("[the last two releases](#earlier-releases)", list(COMMITS)[-2:], 8),
+    "rolling-older": _rolling("older releases", list(COMMITS)[1:-2], 12),
     "compat": _compat(
         "their names and files, and old and new dependencies", "--only beside upgrade release mixed tests", 10
     ),
@@ -105,13 +105,13 @@ CHECKS = {
     "kubernetes": Check(
         "[the manifests](operations-details.md#what-make-kubernetes-checks) under Kubernetes (needs root)",
         "make kubernetes",
-        45,
+        25,
         resumes=True,
         reads=(*LIBRARY, "deploy"),
     ),
-    "many-hosts": Check("benchmarks over SSH on six hosts (needs root)", "make many-hosts", 15, resumes=True),
+    "many-hosts": Check("benchmarks over SSH on six hosts (needs root)", "make many-hosts", 11, resumes=True),
     "neighbours": Check(
-        "tracers, profilers, debuggers, Celery, Dask, Hypercorn and trio", "make neighbours", 20, resumes=True
+        "tracers, profilers, debuggers, Celery, Dask, Hypercorn and trio", "make neighbours", 12, resumes=True
     ),
     "torchrun": Check("the rendezvous handler under PyTorch", "make torchrun-handler", 2),
 }
