@@ -8,6 +8,14 @@ from scripts.releases import COMMITS
 
 ROOT = Path(__file__).parents[2]
 LIBRARY = ("rapid",)
+WITHOUT_INTEGRATIONS = tuple(
+    f"rapid/{part.name}"
+    for part in sorted((ROOT / "rapid").iterdir())
+    if part.name not in ("integrations", "__pycache__")
+)
+_CORE_TESTS = "consensus declarative detection features protocol simulation virtual"
+"""These folders use no integration."""
+_RUNTIME_TESTS = "base cli integrations member real release repo testing tools"
 
 
 class Check(NamedTuple):
@@ -27,6 +35,13 @@ class Check(NamedTuple):
 def _worlds(what, kind, minutes, options=""):
     command = f"make worlds KIND={kind} WORLDS=300" + f' OPTIONS="{options}"' * bool(options)
     return Check(what, command, minutes, reads=())
+
+
+def _cases(what, folders, minutes, reads=LIBRARY, options=""):
+    # it needs `reads`, because a second attempt does not see what the omitted tests import while they run
+    paths = " ".join(f"tests/{folder}" for folder in folders.split())
+    command = f'make verify-cases{options} PYTEST_FLAGS+="{paths}"'
+    return Check(what, command, minutes, resumes=True, reads=reads)
 
 
 def _paper(what, parts, minutes, options=""):
@@ -71,12 +86,14 @@ CHECKS = {
     ),
     "windows": Check("the portable tests and the README's programs under Wine", "make windows", 10),
     "macos": Check("the portable tests under an imitation of macOS", "make macos", 2),
-    "slow": Check("slow cases and the paper's cluster sizes", "make verify-cases", 35, resumes=True),
-    "bulk": Check(
+    "slow": _cases("slow cases and the paper's cluster sizes", _CORE_TESTS, 25, WITHOUT_INTEGRATIONS),
+    "slow-runtime": _cases("slow cases of the runtime, the integrations and the tools", _RUNTIME_TESTS, 15),
+    "bulk": _cases(
         "hundreds of seeds, and [exhaustive searches](#exhaustive-search)",
-        'make verify-cases CASES="verify and bulk"',
+        _CORE_TESTS,
         50,
-        resumes=True,
+        WITHOUT_INTEGRATIONS,
+        ' CASES="verify and bulk"',
     ),
     "properties": Check("property tests with more examples", "make verify-properties", 8, resumes=True),
     **{
