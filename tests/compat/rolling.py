@@ -150,9 +150,14 @@ class ExclusiveUpgrade(Upgrade):
         return f"one cluster id, {len(old)} old and {len(new)} new terms of work, no overlap"
 
     def _works_from_now(self):
-        # at_work looks one second back
-        earliest = time.monotonic() + 1
-        return lambda: time.monotonic() > earliest and self._workers.at_work()
+        began = time.monotonic()
+
+        def works():
+            # at_work looks one second back, and the work in an earlier view must not count
+            views = [entry["t"] for (_, kind), entry in self._workers.log.newest.items() if kind == "view"]
+            return time.monotonic() > max(began, *views) + 1 and self._workers.at_work()
+
+        return works
 
 
 class StatefulUpgrade(Upgrade):

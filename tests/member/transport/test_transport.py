@@ -384,7 +384,8 @@ async def call(to: Endpoint, method: str, *frames: bytes) -> grpc.StatusCode:
         try:
             for frame in frames:
                 await exchange.write(frame)
-            await exchange.done_writing()
+            if frames:
+                await exchange.done_writing()
             while await exchange.read() is not grpc.aio.EOF:
                 continue
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
@@ -403,7 +404,8 @@ async def test_garbage_is_counted_and_the_server_goes_on() -> None:
         )
         bad = pb.Frame(sender=sender, messages=[b"\xff", b""]).SerializeToString()
         assert await call(b.me, METHOD, bad) is grpc.StatusCode.OK
-        assert await call(b.me, "/rapid.v1.Membership/Other", b"") is grpc.StatusCode.UNIMPLEMENTED
+        # no frame: if a write meets the refusal, gRPC's client replaces the status with INTERNAL
+        assert await call(b.me, "/rapid.v1.Membership/Other") is grpc.StatusCode.UNIMPLEMENTED
         assert await call(b.me, METHOD, b"x" * 70_000) is grpc.StatusCode.INVALID_ARGUMENT
         assert await call(b.me, METHOD, b"x" * 1_100_000) is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert b.stats["malformed:frame"] == 1
