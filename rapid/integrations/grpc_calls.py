@@ -18,10 +18,16 @@ from rapid.errors import PlacementError
 _Code = grpc.StatusCode
 _CANCELLED = "Locally cancelled by application!"
 """The details that gRPC gives to a cancelled call."""
+_PAUSE = 0.1
+"""Seconds after which :meth:`ProxyCall.fail_later` ends a call."""
 
 
-class NoBackendError(PlacementError, grpc.aio.AioRpcError):  # type: ignore[misc, unused-ignore]  # gRPC's types are optional
+class NoBackendError(PlacementError):
     """No member can take a call."""
+
+
+class NoBackendRpcError(NoBackendError, grpc.aio.AioRpcError):  # type: ignore[misc, unused-ignore]  # gRPC's types are optional
+    """A call has failed because no member can take it."""
 
     def __init__(self, details: str, code: grpc.StatusCode = _Code.UNAVAILABLE) -> None:
         grpc.aio.AioRpcError.__init__(self, code, grpc.aio.Metadata(), grpc.aio.Metadata(), details, details)
@@ -30,7 +36,7 @@ class NoBackendError(PlacementError, grpc.aio.AioRpcError):  # type: ignore[misc
     def __str__(self) -> str:
         return str(self.args[0])
 
-    def __reduce__(self) -> tuple[type[NoBackendError], tuple[str, grpc.StatusCode]]:
+    def __reduce__(self) -> tuple[type[NoBackendRpcError], tuple[str, grpc.StatusCode]]:
         return type(self), (str(self), self.code())
 
 
@@ -92,6 +98,15 @@ class ProxyCall:
             self._waiting.cancel()
         self._pass_callbacks()
         return True
+
+    def fail_later(self, error: grpc.aio.AioRpcError, timeout: float | None) -> None:
+        """End the call after a pause, so that a caller who retries at once lets the event loop run."""
+
+        async def pause() -> None:
+            await asyncio.sleep(_PAUSE if timeout is None else min(_PAUSE, timeout))
+            raise error
+
+        self.attach_later(pause, None if timeout is None else asyncio.get_running_loop().time() + timeout)
 
     def cancel(self) -> bool:
         if self._call is None:
@@ -240,6 +255,32 @@ KINDS: dict[str, type[ProxyCall]] = {
 """The class of a call, by the channel's method that creates it."""
 
 
+class _Method:
+    """A method of a stub. Libraries that wrap one tell its kind by its class."""
+
+    def __init__(self, begin: Callable[..., ProxyCall], *arguments: Any) -> None:
+        self._begin = partial(begin, *arguments)
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self._begin(*args, **kwargs)
+
+
+class _UnaryUnary(_Method, grpc.aio.UnaryUnaryMultiCallable):  # type: ignore[misc, unused-ignore]
+    pass
+
+
+class _UnaryStream(_Method, grpc.aio.UnaryStreamMultiCallable):  # type: ignore[misc, unused-ignore]
+    pass
+
+
+class _StreamUnary(_Method, grpc.aio.StreamUnaryMultiCallable):  # type: ignore[misc, unused-ignore]
+    pass
+
+
+class _StreamStream(_Method, grpc.aio.StreamStreamMultiCallable):  # type: ignore[misc, unused-ignore]
+    pass
+
+
 class Backend(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  # gRPC's types are optional
     """The channel to one address. It can end its calls with an error."""
 
@@ -253,7 +294,7 @@ class Backend(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  # gRPC's 
         """End all calls with UNAVAILABLE, and close the channel."""
         self._is_abandoned = True
         for call in list(self._calls):
-            self._fail(call)
+            call.fail(self._create_error())
         await self.close()
 
     async def close(self, grace: float | None = None) -> None:
@@ -275,28 +316,28 @@ class Backend(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  # gRPC's 
         await self._channel.channel_ready()
 
     def unary_unary(self, *args: Any, **kwargs: Any) -> Any:
-        return partial(self._begin, "unary_unary", args, kwargs)
+        return _UnaryUnary(self._begin, "unary_unary", args, kwargs)
 
     def unary_stream(self, *args: Any, **kwargs: Any) -> Any:
-        return partial(self._begin, "unary_stream", args, kwargs)
+        return _UnaryStream(self._begin, "unary_stream", args, kwargs)
 
     def stream_unary(self, *args: Any, **kwargs: Any) -> Any:
-        return partial(self._begin, "stream_unary", args, kwargs)
+        return _StreamUnary(self._begin, "stream_unary", args, kwargs)
 
     def stream_stream(self, *args: Any, **kwargs: Any) -> Any:
-        return partial(self._begin, "stream_stream", args, kwargs)
+        return _StreamStream(self._begin, "stream_stream", args, kwargs)
 
     def _begin(
         self, kind: str, method: tuple[Any, ...], details: dict[str, Any], /, *args: Any, **kwargs: Any
     ) -> ProxyCall:
         call = KINDS[kind]()
         if self._is_abandoned:
-            self._fail(call)
+            call.fail_later(self._create_error(), kwargs.get("timeout"))
         else:
             call.attach(getattr(self._channel, kind)(*method, **details)(*args, **kwargs))
             self._calls.add(call)
         return call
 
-    def _fail(self, call: ProxyCall) -> None:
+    def _create_error(self) -> grpc.aio.AioRpcError:
         details = f"the view no longer has a member that serves at {self._address}"
-        call.fail(create_error(_Code.UNAVAILABLE, details))
+        return create_error(_Code.UNAVAILABLE, details)

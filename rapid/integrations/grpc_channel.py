@@ -19,7 +19,7 @@ from rapid._member.runtime.services.inline import Inline
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
-from rapid.integrations.grpc_calls import KINDS, Backend, NoBackendError, ProxyCall
+from rapid.integrations.grpc_calls import KINDS, Backend, NoBackendError, NoBackendRpcError, ProxyCall
 from rapid.integrations.services import service_address
 from rapid.overlay.member import LEVEL_0_5, Member
 from rapid.views.hashing import HashRing, RingKey
@@ -29,6 +29,8 @@ _State = grpc.ChannelConnectivity
 _BEST_FIRST = (_State.READY, _State.CONNECTING, _State.IDLE)
 _STATE_INTERVAL = 0.02
 """Seconds between two looks at the state. It depends on the view, and on channels that come and go."""
+_REFUSALS = 1000
+"""The most calls that raise at once in one iteration of the event loop. An endless retry must await."""
 _OPTIONS = ("timeout", "metadata", "credentials", "wait_for_ready", "compression")
 """The arguments of a call after its requests. gRPC takes them by position if the requests are a stream."""
 
@@ -142,11 +144,16 @@ class Call:
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         try:
             channel = self._pick()
-        except NoBackendError:
+        except NoBackendError as absence:
             options = dict(zip(_OPTIONS, args[1:], strict=False)) | kwargs
-            if self._root is None or not options.get("wait_for_ready"):
-                raise
-            return self._begin_later(self._root, args[:1], options)
+            if self._root is not None and options.get("wait_for_ready"):
+                return self._begin_later(self._root, args[:1], options)
+            error = NoBackendRpcError(str(absence))
+            if self._root is None or self._root._count_refusal() <= _REFUSALS:
+                raise error from None
+            call = KINDS[self._kind]()
+            call.fail_later(error, options.get("timeout"))
+            return call
         return self._begin(channel, args, kwargs)
 
     def _begin_later(self, root: FollowingChannel, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
@@ -205,7 +212,9 @@ class FollowingChannel(_ChannelMethods):
         SettingsError: An argument is not valid.
         PlacementError: Raised by calls when no member provides the service. It is also a
             ``grpc.aio.AioRpcError`` with the code ``UNAVAILABLE``, or ``DEADLINE_EXCEEDED`` after a wait.
-            Without ``wait_for_ready``, the stub's method raises it before it returns a call.
+            Without ``wait_for_ready``, the stub's method raises it before it returns a call. After 1,000
+            such errors in one iteration of the event loop, it returns a call that raises it within 0.1 s,
+            so that a retry without a pause cannot block the loop.
         StateError: Raised by calls outside of the context.
     """
 
@@ -246,6 +255,8 @@ class FollowingChannel(_ChannelMethods):
         """Channels to removed members, which close after ``grace`` seconds."""
         self._waiting_calls = WeakSet[ProxyCall]()
         """The calls that found no backend. Those that have begun since are closed with their backend."""
+        self._loop: asyncio.AbstractEventLoop
+        self._refusals = 0
         self._view_changed = asyncio.Event()
         self._unsubscribe: Callable[[], None] | None = None
 
@@ -253,6 +264,7 @@ class FollowingChannel(_ChannelMethods):
         """Follow the cluster. Raises StateError when it has not started, or when this was entered before."""
         if self._unsubscribe is not None:
             raise StateError("a FollowingChannel can be entered only once; create a new one")
+        self._loop = asyncio.get_running_loop()
         self._providers = self._follow(self._cluster.view)
         # channels to removed members must close even when there are no calls
         self._unsubscribe = self._cluster.subscribe(Inline(self._on_change))
@@ -320,6 +332,13 @@ class FollowingChannel(_ChannelMethods):
     def _find_root(self) -> FollowingChannel:
         return self
 
+    def _count_refusal(self) -> int:
+        """Count a call without a backend. Return their number in this iteration of the event loop."""
+        if not self._refusals:
+            self._loop.call_soon(setattr, self, "_refusals", 0)
+        self._refusals += 1
+        return self._refusals
+
     def _explain_absence(self) -> str:
         if sick := next(iter(self._current().everyone), None):
             return f"all members with {self._key!r} are sick, such as {sick.endpoint}: {sick.sick}"
@@ -339,7 +358,7 @@ class FollowingChannel(_ChannelMethods):
                     await self._view_changed.wait()
         except TimeoutError:
             details = f"Deadline Exceeded: {self._explain_absence()}"
-            raise NoBackendError(details, grpc.StatusCode.DEADLINE_EXCEEDED) from None
+            raise NoBackendRpcError(details, grpc.StatusCode.DEADLINE_EXCEEDED) from None
 
     def _on_change(self, _: Change) -> None:
         self._view_changed.set()

@@ -7,6 +7,7 @@ import pickle
 import signal
 import sys
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
@@ -192,6 +193,52 @@ async def test_without_a_backend(client):
         await cancel_in_each_way(
             client, lambda: asyncio.sleep(0.01, client.call_each("hello", wait_for_ready=True))
         )
+
+
+async def retry_at_once(begin, is_over):
+    """Return the first answer, or None once ``is_over()``."""
+    for _ in range(200_000):
+        try:
+            return None if is_over() else await finish(begin())
+        except grpc.aio.AioRpcError as error:
+            if error.code() is not Code.UNAVAILABLE:
+                raise
+    pytest.fail("the retries keep the event loop from running")
+
+
+@pytest.mark.each_value
+@pytest.mark.parametrize("kind", ["UnaryUnary", "UnaryStream"])
+async def test_a_retry_without_a_pause_reaches_a_backend_that_starts_on_the_same_loop(client, kind):
+    async with client.connect(port := free_port()):
+        retrying = asyncio.create_task(retry_at_once(lambda: client.call(kind, "hello"), lambda: False))
+        async with client.serve(port):
+            assert await retrying == "hello"
+
+
+async def test_after_such_retries_a_missing_backend_is_reported_at_once_again(generated):
+    async with rapid.Cluster(ANY, settings=LOCAL) as cluster:
+        client = Client("following", cluster, generated)
+        async with client.connect(free_port()):
+            for kind in KINDS:
+                begin = partial(client.call, kind, "hello")
+                await retry_at_once(begin, asyncio.create_task(asyncio.sleep(0)).done)
+                with pytest.raises(rapid.PlacementError):
+                    begin()
+
+
+async def test_the_channel_of_one_member_is_like_that_of_grpc(generated):
+    async with rapid.Cluster(ANY, settings=LOCAL) as cluster, FollowingChannel(cluster, "grpc") as channel:
+        for choose in (channel.pick, channel.keyed(7).pick, partial(channel.owner, 7)):
+            with pytest.raises(rapid.PlacementError) as raised:
+                choose()
+            assert not isinstance(raised.value, grpc.RpcError), "no call was made"
+        await cluster.update(metadata={"grpc": str(free_port())})
+        stub = generated.services.EchoStub(picked := channel.pick())
+        for kind in KINDS:
+            assert isinstance(getattr(stub, kind), getattr(grpc.aio, f"{kind}MultiCallable"))
+        await picked.abandon()
+        other_work = asyncio.create_task(asyncio.sleep(0))
+        await retry_at_once(lambda: stub.UnaryUnary(generated.Text()), other_work.done)
 
 
 @pytest.mark.each_value
