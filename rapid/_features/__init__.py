@@ -1,1 +1,1 @@
-"""What is built on a member: shards, schedules, locks, messages and torchrun."""
+"""Features that are built on a member: shards, schedules, locks, messages and torchrun."""

@@ -1,4 +1,4 @@
-"""The block ``rapid.locks``."""
+"""The context manager ``rapid.locks``."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         if cleanup_timeout is not None:
             cleanup_timeout = require_finite_seconds("cleanup_timeout", cleanup_timeout)
         loop, changed, body = asyncio.get_running_loop(), Wakeup(), None
-        # now, so that the loop has been tried when the grant arrives
+        # patch the loop now, so that its self-test has finished when the grant arrives
         intercept_steps(loop, self._service.services)
         if (mailbox := self._mailbox) is None or mailbox.loop is not loop:
             mailbox = self._mailbox = Mailbox(loop)

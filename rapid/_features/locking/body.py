@@ -1,4 +1,4 @@
-"""Runs the body of an ``async with`` on a lock under the guard of exclusive work."""
+"""Guards the body of ``async with locks.hold(...)``, so that it stops when the lock is lost."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ if TYPE_CHECKING:
     from rapid._features.work.watch import Watch
 
 CLEANUP_TIMEOUT = 300.0
-"""Seconds that a release waits for a clean-up by default. One that hangs looks like a slow one."""
+"""Seconds that a release waits by default for a cancelled task's clean-up, which may hang."""
 OPTION = "hold(cleanup_timeout=...) sets how long the release waits"
 
 
 class Body:
-    """Cancels the present task when its lock is about to be lost.
+    """Cancels the task that holds a lock when the lock is about to be lost.
 
-    The task is the application's and lives on, so the exit takes the cancellations back, as a timeout does.
-    ``waiters`` has the name of the lock for which each task waits.
+    The task belongs to the application and continues afterwards, so the exit undoes the cancellations, as
+    ``asyncio.timeout`` does. ``waiters`` maps each waiting task to the name of the lock that it waits for.
     """
 
     _limit: asyncio.TimerHandle | None = None
@@ -59,7 +59,7 @@ class Body:
         task.add_done_callback(self._report_orphan)
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> bool:
-        """Wait for the rest of the work. Swallow the guard's cancellations, unless the task has others."""
+        """Wait for the body's cancelled tasks. Suppress a cancellation that came only from the guard."""
         assert self._running is not None, "it was entered"
         (guard, watch), self._running = self._running, None
         guard.leave(watch)
@@ -93,7 +93,7 @@ class Body:
         return is_cancelled and watch.is_cancelled and watch.task.cancelling() <= self._others
 
     def check(self) -> None:
-        """Cancel the body if it must stop."""
+        """Cancel the body if its lock is about to be lost, and limit the time that it has to end."""
         if self._running is not None and self._held.stop.is_set():
             guard, watch = self._running
             if not watch.is_cancelled:
@@ -106,7 +106,10 @@ class Body:
         self._limit = asyncio.get_running_loop().call_later(seconds, self._review, guard, waited, seconds)
 
     def _review(self, guard: Guard, before: float, seconds: float) -> None:
-        """Go on waiting only for clean-ups that the lock protects, and that do not wait for it themselves."""
+        """Decide whether the release keeps waiting for the body's cancelled tasks, or gives up on them.
+
+        It waits only while the lock is still valid, and a task is cleaning up without waiting for this lock.
+        """
         name, waited = self._claim.name, before + seconds
         tasks = [task for task in guard.list_clean_ups() if self._waiters.get(task) != name]
         is_overdue = self._held.stop.is_set() and waited >= self.duration + PATIENCE  # as for the body
@@ -118,13 +121,16 @@ class Body:
         self._review_later(guard, waited, self.duration)
 
     def _give_up(self, guard: Guard, seconds: float) -> None:
-        """Release the lock of a cancelled body that does not end. Its lease may be renewed for ever."""
+        """Release the lock of a cancelled body that does not end, since renewals could keep it for ever."""
         self._service.claims.release(self._claim)
         self.report_overrun()
         guard.give_up(seconds)
 
     def _report_orphan(self, task: Task) -> None:
-        """Warn that the body runs in another task, as after ``wait_for(stack.enter_async_context(...))``."""
+        """Warn that the task that acquired a lock has ended while the lock is still held.
+
+        The body then runs unguarded in another task, as after ``wait_for(stack.enter_async_context(...))``.
+        """
         if self._running is not None and self._held.valid:
             self._service.services.count("locks_unguarded")
             log.report(

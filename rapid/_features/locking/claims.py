@@ -1,4 +1,19 @@
-"""The locks that one member holds and waits for. They are the record; the grantor's table is a copy."""
+"""A member's side of locks: its *claims*, which are the locks that it holds or waits for.
+
+The grantor keeps its table only in memory, and may fail at any time. If that table were the only record, a
+new grantor would grant locks that are still held. Replicating it through the views would cost a view change
+for each acquisition. So each member's claims are the record, and the grantor's table is a copy.
+
+The copy is safe only if a member never holds a lock that the current grantor does not know of. Accepting
+every grant would break that, because a former grantor's grant may arrive after the member has reported to the
+new one. A member therefore:
+
+- lists all its claims at the start of each *session*, and then refuses calls from older sessions;
+- accepts a grant only while it has a lease, and stops the holder before the lease expires;
+- ignores a grant for a claim that has ended, and never reuses a claim's number.
+
+These are the rules **Session**, **Tenure**, **Stop** and **Withdraw** of docs/internals/lock-proof.md.
+"""
 
 from __future__ import annotations
 
@@ -31,15 +46,15 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 CLAIMS_LIMIT = 10_000
-"""The most locks that one block holds and waits for."""
+"""The maximum number of locks that one context may hold or wait for."""
 EXPIRY_PAUSE = 0.1
-"""The fewest seconds between two searches for expired requests, each of which reads all claims."""
+"""The minimum pause in seconds between two scans for timed-out requests. Each scan reads all claims."""
 CONFIRMATION_TIMEOUT = 0.5
-"""The most seconds that a release waits until other members can take the lock."""
+"""The maximum time in seconds that a release waits for the grantor to confirm it."""
 VIEW_TIMEOUT = 0.5
-"""The most seconds that a call waits for the view with the block's offer. The grantor may get it first."""
+"""Seconds that a grantor's call waits for the view with this context's offer to arrive here too."""
 WARN_AFTER = 5.0
-"""Seconds between the warnings of a block that cannot end."""
+"""Seconds between the warnings that an exiting context is still waiting for its lock holders."""
 
 
 class HeldLock(Lease):
@@ -62,35 +77,36 @@ class HeldLock(Lease):
 
 @dataclass(eq=False, slots=True)
 class Tenure:
-    """The time for which each view of one cluster has this member, with the offer of this block.
+    """An unbroken period in which the views of one cluster show this member and its offer for locks.
 
-    A voter may return with its node id.
+    A lock is valid only in the tenure in which it was granted. The node id alone cannot identify the period,
+    because a voter may be removed and return with the same id.
     """
 
     identity: tuple[str, str] | None
     """The cluster id and the node id, in hex; None between two tenures."""
     session: tuple[float, ...] = (inf,)
-    """The lowest session that is answered: the newest one so far, or the first view's version."""
+    """The oldest grantor session that is still answered. It starts at the first view's version."""
     until: float = -inf
-    """When the last lease of this tenure ends, and with it each lock that was granted in it."""
+    """When the newest lease of this tenure expires, and with it each lock granted in the tenure."""
 
 
 @dataclass(eq=False, slots=True)
 class Claim:
-    """A request for a lock. ``notify`` is called on the library's thread when a later field changes."""
+    """A request for a lock. ``notify`` is called on the library's thread when its state changes."""
 
     name: str
     limit: int
     waits: bool
-    """Whether it waits for other holders."""
+    """Whether the request waits while the lock is held, instead of being refused."""
     timeout: float
-    """The seconds that it waits for its verdict."""
+    """The seconds for which the request waits for a grant or a refusal."""
     notify: Callable[[], object]
     number: int = 0
     since: float = 0.0
-    """When it was made or, once it has one, got its verdict."""
+    """When the lock was requested or, after a grant or a refusal, when that arrived."""
     is_sent: bool = False
-    """Whether a report has listed it, so that the grantor must hear of its end."""
+    """Whether the claim was reported to the grantor, which must then also be told when it ends."""
     verdict: HeldLock | RapidError | None = None
     must_stop: bool = False
     has_overrun: bool = False
@@ -103,7 +119,7 @@ class Claim:
 
     @property
     def deadline(self) -> float:
-        """When the wait for the verdict ends; never once it has come."""
+        """When the request times out; ``inf`` once it has been granted or refused."""
         return self.since + self.timeout if self.verdict is None else inf
 
     def interrupt(self) -> None:
@@ -115,13 +131,13 @@ class Claim:
 
 
 class Claims:
-    """Takes claims on any thread, and answers the grantor on the library's."""
+    """The locks that one context holds or waits for. Any thread may add and release them."""
 
     def __init__(self, services: Services, loop: asyncio.AbstractEventLoop) -> None:
         self._services, self._client, self._clock = services, services.lease, services.environment.clock
         self._library = Mailbox(loop)
         self._lock = RLock()
-        self._number = services.environment.random.getrandbits(48)  # unlike an earlier block's
+        self._number = services.environment.random.getrandbits(48)  # unlike an earlier context's
         self._tenure = Tenure(None)
         self._view: View | None = None
         self._renewal: LeaseRenewed | None = None
@@ -130,22 +146,22 @@ class Claims:
         self._expiry: asyncio.TimerHandle | None = None
         self._expiry_at = inf
         self._news: dict[int, Claim] = {}
-        """The claims that have begun or ended since the last report."""
+        """The claims that were created or have ended since the last report to the grantor."""
         self._unconfirmed: list[Claim] = []
-        """The ended claims of the last report. The next poll of its session shows that it has arrived."""
+        """The claims that the last report listed as ended. The session's next poll confirms them."""
         self.all: dict[int, Claim] = {}
         self.polled_at: float = self._clock()
-        """When a grantor last reached this block."""
+        """When a grantor last polled this context."""
         self.changed: Wakeup = Wakeup()
         self.end: str = ""
-        """Why the block takes no further claims, once it has begun to end."""
+        """Why the context refuses new claims; empty until it begins to exit."""
 
     def add(self, claim: Claim) -> None:
-        """Number a claim, and have the grantor told of it.
+        """Register a request for a lock, and queue it for the next report to the grantor.
 
         Raises:
-            StateError: The block has begun to end.
-            Overloaded: The block has too many claims.
+            StateError: The context has begun to end.
+            Overloaded: The context has too many claims.
         """
         with self._lock:
             if self.end:
@@ -161,7 +177,10 @@ class Claims:
 
     @contextmanager
     def use(self, claim: Claim, *, optional: bool) -> Iterator[HeldLock | None]:
-        """Surround the body of a claim whose wait is over, or raise its refusal."""
+        """Yield the granted lock for the duration of its body, or raise why the lock was not granted.
+
+        With ``optional``, yield None for a busy lock. Raise :class:`LeaseLost` if the lock is lost meanwhile.
+        """
         if claim.verdict is None:
             cause = "it is held, or no grantor is ready" if claim.waits else "no grantor is ready"
             problem = f"the lock {claim.name!r} was not granted within {claim.timeout:g} s"
@@ -183,7 +202,7 @@ class Claims:
             raise LeaseLost(f"the lock {claim.name!r} is lost: {cause}")
 
     def report_overrun(self, claim: Claim) -> None:
-        """Report once that a body has gone on without the lease."""
+        """Report, once for each claim, that a lock's body has kept running after the lease expired."""
         if self._services.environment.is_dead:
             return  # the test kit unwinds the tasks of a crashed process
         with self._lock:
@@ -193,14 +212,14 @@ class Claims:
             log.report(logging.ERROR, "a lock was held after its lease had ended", item=claim.name)
 
     def release(self, claim: Claim) -> float:
-        """Give a lock up, or withdraw the request for it. Return the seconds to wait for the confirmation."""
+        """Release a lock or withdraw its request. Return the seconds to wait for the grantor to confirm."""
         # an interrupted holder does not wait
         waits = claim.held and not claim.must_stop and isinstance(sys.exception(), Exception | None)
         self._withdraw(claim)
         return CONFIRMATION_TIMEOUT if waits else 0.0
 
     def _withdraw(self, claim: Claim) -> None:
-        """End a claim, and have the grantor told if it may know the claim. Idempotent."""
+        """End a claim, and queue that for the grantor if the claim was reported to it. Idempotent."""
         with self._lock:
             if self.all.pop(claim.number, None) and claim.is_sent:
                 self._news[claim.number] = claim
@@ -212,7 +231,7 @@ class Claims:
     # the remaining methods run on the library's thread
 
     def stop(self, reason: str) -> None:
-        """Refuse all claims that wait, and have the holders stop."""
+        """Refuse all waiting and future requests for locks, and tell the holders to stop."""
         with self._lock:
             self.end = self.end or reason
             for claim in tuple(self.all.values()):
@@ -225,7 +244,7 @@ class Claims:
         return [claim for claim in self.all.copy().values() if claim.held]
 
     async def close(self) -> None:
-        """Wait for the holders, because a member without the block counts as holding nothing."""
+        """Wait until all holders have stopped: the grantor frees the locks of a context that has exited."""
         while not await self.changed.until(
             lambda: self._client.closed or not self.list_held(), self._clock() + WARN_AFTER
         ):
@@ -236,7 +255,7 @@ class Claims:
         self.changed.fire()
 
     def follow(self, view: View | None) -> None:
-        """Take the next view, or None while no view shows this block."""
+        """Apply the next view, or None if it lacks this context's offer. A new tenure stops all holders."""
         me = view and view.member(self._services.endpoint)
         identity = (view.cluster_id, me.node_id.hex()) if view and me else None
         if identity != self._tenure.identity:
@@ -247,7 +266,8 @@ class Claims:
         self.renew(self._renewal)
 
     def renew(self, event: LeaseRenewed | None) -> None:
-        """Take a lease. It counts once its view is followed, because a view before it may end the tenure."""
+        """Extend the held locks by a lease renewal, once the view that the lease is for has been applied."""
+        # not earlier, because a view before the lease's own may end the tenure
         self._renewal, view = event, self._view
         if event and view and str(event.cluster_id) == view.cluster_id and event.version <= view.version:
             self._tenure.until = max(self._tenure.until, event.until)
@@ -256,9 +276,10 @@ class Claims:
             self._lapse = self._library.loop.call_later(self._time_left(), self._interrupt)
 
     async def answer(self, sender: Endpoint, payload: bytes) -> bytes:
-        """Take the grantor's verdicts. Answer a poll with all claims in a new session, and then with news.
+        """Handle a call from the grantor: apply its grants and refusals, and answer a poll with a report.
 
-        The sender may be a relay, so only the session says which grantor calls.
+        The first report of a session lists all claims, and later ones list the changes. The sender may be a
+        relay, so only the session identifies the grantor.
         """
         try:
             identity, session, polls, verdicts = Poll.decode(payload)
@@ -287,7 +308,7 @@ class Claims:
         return self._report(is_whole=is_new).encode()
 
     def _report(self, *, is_whole: bool) -> Report:
-        """Take the news. If the report is lost, the next session lists all claims again."""
+        """Build a report for the grantor: all claims if ``is_whole``, else the changes since the last."""
         with self._lock:
             news, self._news = self._news.values(), {}
             ended = [claim for claim in news if claim.number not in self.all]
@@ -305,7 +326,7 @@ class Claims:
         return Report(is_whole, [claim.number for claim in ended], rows)
 
     def _watch_expiry(self, deadline: float | None) -> None:
-        """Set the one timer of all waiters, or stop it. A timer for each would slow every grant down."""
+        """Set or cancel the one timer that times out all requests. One timer each would be slower."""
         if self._expiry is not None:
             self._expiry.cancel()
         self._expiry, self._expiry_at = None, inf
@@ -314,7 +335,7 @@ class Claims:
             self._expiry, self._expiry_at = self._library.loop.call_later(seconds, self._expire), deadline
 
     def _expire(self) -> None:
-        """Withdraw the expired requests. Their own loops may be blocked, while others queue behind them."""
+        """Withdraw timed-out requests, whose own event loops may be blocked while others queue behind."""
         now, deadlines = self._clock(), []
         for claim in self.all.copy().values():
             if claim.deadline <= now:
@@ -328,12 +349,12 @@ class Claims:
         claim.notify()  # the waiter's own timer is late after its host has slept
 
     def _check_session(self, tenure: Tenure, identity: tuple[str, str], session: Stamp) -> None:
-        """Refuse a call that is meant for another tenure, or that a later session has overtaken."""
+        """Raise NotExecuted for a grantor's call to another process or tenure, or from an old session."""
         if tenure is not self._tenure or identity != tenure.identity or session < tenure.session:
             raise NotExecuted("it has another identity, or follows a later grantor")
 
     def _take(self, verdicts: Sequence[tuple[int, Verdict]], tenure: Tenure) -> None:
-        """Pass verdicts on to the claims that still wait. The grantor hears of the others' end anyway."""
+        """Apply the grantor's grants and refusals to the claims that are still waiting for one."""
         if self._time_left() <= 0:
             raise NotExecuted("it has no lease")  # the grantor sends them again
         granted, now = 0, self._clock()
@@ -350,7 +371,7 @@ class Claims:
         self._services.count("locks_granted", granted)
 
     def _read_verdict(self, claim: Claim, verdict: Verdict, tenure: Tenure) -> HeldLock | RapidError:
-        """Return the lock of a grant, which lasts as long as this tenure's leases, or a refusal's error."""
+        """Convert the grantor's verdict into a :class:`HeldLock`, or into the error for a refusal."""
         client, number = self._client, claim.number
         if verdict == BUSY:
             return WaitTimeout(f"the lock {claim.name!r} is held, and the timeout is 0")
@@ -366,11 +387,11 @@ class Claims:
         return HeldLock(claim.name, LockToken(tenure.identity[0], *verdict), until, client)
 
     def _time_left(self) -> float:
-        """Return the seconds until holders are cancelled, which leaves them a part of the lease to end."""
+        """Return the seconds until lock holders must be cancelled, shortly before the lease expires."""
         return self._tenure.until - END_BEFORE * self._client.durations.held - self._clock()
 
     def _interrupt(self) -> None:
-        """Have all holders stop, because the lease or the tenure ends. Waiters need neither, and stay."""
+        """Tell all holders to stop, because the lease or the tenure is ending. Waiters keep waiting."""
         lost = [claim for claim in self.list_held() if not claim.must_stop]
         for claim in lost:
             claim.interrupt()
@@ -380,7 +401,7 @@ class Claims:
             self._find_overruns()
 
     def _find_overruns(self) -> None:
-        """Report the bodies that outlast the lease. It runs here, because they may never end or yield."""
+        """Report lock bodies that outlast the lease. The library's thread checks, as a body may hang."""
         if self._deadline is not None:
             self._deadline.cancel()
         waits = []

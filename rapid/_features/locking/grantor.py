@@ -1,4 +1,17 @@
-"""The grantor: an exclusive singleton that polls the members for their claims, and answers them."""
+"""The grantor, or lock server: an exclusive singleton that polls the members, and grants their requests.
+
+The grantor keeps its table of locks only in memory, so a crash loses it while the holders keep working. A new
+grantor that began with an empty table would grant their locks a second time. The rule is therefore that **a
+new grantor rebuilds the table from the members, and grants nothing until it is complete**. It must have heard
+from each member that may hold locks, or know that the member's lease has expired.
+
+In the usual design, members call the server. Each member would then have to track which grantor is current,
+and notice a failover in order to register its locks again. Here the grantor calls the members, and a request
+for a lock is the response to a long poll. A takeover and the recovery from a lost message are then the same
+operation: a new *session*, whose first report lists all claims of the member.
+
+These are the rules **Takeover**, **Outwait** and **Resume** of docs/internals/lock-proof.md.
+"""
 
 from __future__ import annotations
 
@@ -29,38 +42,44 @@ if TYPE_CHECKING:
     from rapid.views.token import FencingToken
 
 PAUSE = 0.1
-"""Seconds after a failed call."""
+"""Seconds to wait before a failed call to a member is retried."""
 WARN_AFTER = 10.0
-"""Seconds without a report after which a member is logged, and then again at each ``WARN_EVERY``."""
+"""Seconds after which a member that answers no poll is logged. The warning repeats every ``WARN_EVERY``."""
 WARN_EVERY = 60.0
 RETRY_LINK_AFTER = 2.0
 """Seconds between the attempts to reach a member directly, while a relay serves it."""
 BATCH = 200
-"""The most verdicts in one call. The thread that takes them must also renew the lease."""
+"""The maximum number of verdicts in one call. The receiving thread must also find time to renew the lease."""
 
 _NO_NEWS = Report(False, (), ())
 
 
 def _count_serials(services: Services) -> Iterator[int]:
-    """Create the serials that a member's blocks share: its next block may grant in the same version."""
+    """Create the counter for fencing tokens and sessions.
+
+    All contexts of a member share it, because the next one may become the grantor in the same view.
+    """
     return itertools.count(1)
 
 
 class Views:
-    """What the views have told a block since it was entered. ``name`` is its singleton and its service."""
+    """Tracks the views for the grantor: the newest, since when this member is elected, and the last failure.
+
+    ``name`` is the name of both the grantor's singleton and the service that it polls.
+    """
 
     def __init__(self, services: Services, name: str) -> None:
         self.services, self.client, self.name = services, services.lease, name
         self.newest: View | None = None
         self.elected_in = inf
-        """The version since which each view has made this member the grantor."""
+        """The version since which every view has made this member the grantor; ``inf`` if it is not."""
         self.changed = Wakeup()
         self.unheard: Collection[_Peer | None] = ()
-        """The members that a new grantor must hear before it grants anything."""
+        """The members whose locks a new grantor must learn before it grants any."""
         self._failed_at = -inf
 
     def follow(self, change: ViewChange | ViewGap) -> None:
-        """Take the next view. Versions that were skipped may hide a failure, or another grantor."""
+        """Apply the next view. Skipped versions count as a failure and as a change of the grantor."""
         view, before = change.view, self.newest
         skipped = isinstance(change, ViewGap) or (before is not None and before.cluster_id != view.cluster_id)
         if skipped or (isinstance(change, ViewChange) and not all(map(self._has_stopped, change.removed))):
@@ -86,7 +105,7 @@ class Views:
         return self.newest is not None and bool(find_offers(self.newest, member, "singleton", self.name))
 
     def list_possible_holders(self, view: View) -> Sequence[Member]:
-        """Return the members with the block's offer, and those that may hold locks without it."""
+        """Return the members with an offer for these locks, and older members, which need no offer."""
         if (marked := self.client.find_marked_members(view)) is None:
             return view.members  # the levels are those of a newer view, which comes next
         return [
@@ -97,7 +116,7 @@ class Views:
         ]
 
     def list_relays(self, to: Endpoint) -> list[Endpoint]:
-        """Return the other members, first those in the block, to which the grantor has a connection."""
+        """Return the members that could relay calls to ``to``; first those that the grantor polls."""
         members = () if self.newest is None else self.newest.endpoints
         # from the addressee on, so that a grantor with many bad links does not burden one relay
         at = members.index(to) if to in members else 0
@@ -105,34 +124,30 @@ class Views:
         return sorted(others, key=lambda one: not self.has_offer(one))
 
     async def outwait_removed(self) -> None:
-        """Return when the members that were removed so far have no lease."""
+        """Wait until the leases of all members that were removed so far have expired."""
         await asyncio.sleep(max(0.0, self._failed_at + at_least(self.client.durations.longest) - clock()))
 
 
 class _Peer:
-    """One member that may hold locks, which may be the grantor itself."""
+    """The grantor's record of one member that may hold locks. That member may be the grantor itself."""
 
     def __init__(self, member: Member, cluster_id: str, route: Route) -> None:
         self.member, self.route = member, route
         self.identity = cluster_id, member.node_id.hex()
         self.session: Stamp = (0, 0)
         self.entries: dict[int, Entry] = {}
-        """Its claims in the table, by their numbers."""
+        """The member's claims in the grantor's table, by claim number."""
         self.verdicts: dict[int, Verdict] = {}
-        """The verdicts that are not sent yet."""
+        """The grants and refusals that have not been sent to the member yet, by claim number."""
         self.decided = Wakeup()
         self.is_between_polls = False
-        """Whether its report is being applied. The next poll takes the verdicts, so no push is needed."""
+        """Whether the member's report is being applied, so that the next poll can carry the verdicts."""
         self.tasks: list[asyncio.Task[None]] = []
         self.link_check: asyncio.Task[None] | None = None
 
 
 class Grantor:
-    """One run of the singleton. Each step of its tasks begins under the singleton's lease.
-
-    The grantor calls the members, and they never call it: a request for a lock is the response to a poll. So
-    a member needs no notion of who grants, and a new grantor learns the holders as it learns everything else.
-    """
+    """The lock server, for one run of its singleton. Each step of its tasks is guarded by the lease."""
 
     def __init__(self, views: Views) -> None:
         self._views, self._table = views, Table()
@@ -143,7 +158,7 @@ class Grantor:
         self._view: View
 
     async def run(self, token: FencingToken) -> None:
-        """Serve the members until the singleton is cancelled."""
+        """Poll the members and grant their requests for locks, until the singleton is cancelled."""
         views = self._views
         views.unheard = self._unheard
         async with asyncio.TaskGroup() as self._group:
@@ -154,7 +169,7 @@ class Grantor:
                 await views.changed.wait()
 
     def _enter(self, view: View) -> None:
-        """Serve the members that may hold locks in a view, and no others."""
+        """Start polling the members that may hold locks in a view, and stop polling all others."""
         is_first, self._view, start = not self._peers, view, self._group.create_task
         before, self._peers = self._peers, {}
         for member in self._views.list_possible_holders(view):
@@ -170,7 +185,7 @@ class Grantor:
         for peer in before.values():
             for task in filter(None, (*peer.tasks, peer.link_check)):
                 task.cancel()
-            # its waiters go at once, but its holders may not know of a removal yet
+            # drop its waiters now, but not its holders, which may not know of the removal yet
             self._apply(peer, False, [number for number, one in peer.entries.items() if not one.holds], [])
             start(self._forget(peer))
 
@@ -180,7 +195,11 @@ class Grantor:
         return _Peer(member, self._view.cluster_id, route)
 
     async def _forget(self, peer: _Peer | None) -> None:
-        """Free the locks of a member that is removed or outside, once no removed member can have a lease."""
+        """Free the locks of a member that is gone, once the leases of all removed members have expired.
+
+        The member was removed, or no longer has an offer. None stands for all members removed before this
+        run.
+        """
         await self._views.outwait_removed()
         if peer is None:
             self._mark_heard(None)
@@ -188,9 +207,9 @@ class Grantor:
             self._apply(peer, True, [], [])
 
     async def _poll(self, peer: _Peer, *, asks: bool) -> None:
-        """Follow a member's claims. Without ``asks``, begin when a view shows that it is in the block.
+        """Poll one member for its claims, for ever. Unless ``asks``, first wait for a view with its offer.
 
-        A failed poll may have lost a report, so a new session begins with the whole list.
+        A failed poll may have lost a report, so it is followed by a new session, which lists all claims.
         """
         views, at, warn_at = self._views, peer.member.endpoint, clock() + WARN_AFTER
         while True:
@@ -219,7 +238,7 @@ class Grantor:
             await asyncio.sleep(PAUSE)
 
     async def _begin_session(self, peer: _Peer) -> None:
-        """Take the whole list of a member's claims, and keep the route on which it came."""
+        """Fetch the complete list of a member's claims, and keep using the route that delivered it."""
         began = clock()
         # no verdicts: a member without a lease refuses them, and its releases must be heard all the same
         self._apply(peer, *await self._call(peer, 0, polls=True))
@@ -228,7 +247,7 @@ class Grantor:
             peer.link_check = self._group.create_task(self._check_link(peer))
 
     async def _check_link(self, peer: _Peer) -> None:
-        """Return to the direct link when it works. It is tried beside the polls, which it must not delay."""
+        """Retry the direct link to a member while a relay serves it, and switch back when the link works."""
         route, is_counted = peer.route, False
         while route.relay is not None:
             with suppress(CallError):
@@ -242,7 +261,7 @@ class Grantor:
             await asyncio.sleep(RETRY_LINK_AFTER)
 
     async def _push(self, peer: _Peer) -> None:
-        """Send the verdicts that come up while the member keeps a poll."""
+        """Send a member its grants and refusals in separate calls, while its long poll is pending."""
         while await peer.decided.until(lambda: peer.verdicts, inf):
             try:
                 await self._call(peer, BATCH, polls=False)
@@ -269,7 +288,7 @@ class Grantor:
             raise OutcomeUnknown("its response is malformed") from None
 
     def _apply(self, peer: _Peer, is_whole: bool, ended: Sequence[int], claims: Sequence[Listed]) -> None:
-        """Bring the table up to date with the fields of a :class:`Report`."""
+        """Update the grantor's table from a member's :class:`Report`, given as its fields."""
         if is_whole:
             listed = {claim.number for claim in claims}
             ended = [number for number in peer.entries if number not in listed]

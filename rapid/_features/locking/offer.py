@@ -1,4 +1,4 @@
-"""Keeps a block's offer in the views while it may hold locks, so that grantors need not ask other members."""
+"""Keeps a context's offer in the views while it may hold locks, so the grantor can skip all other members."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ if TYPE_CHECKING:
 
 
 class LockOffer:
-    """Announces an inactive offer for the grantor's singleton, and passes on only the views that show it.
+    """Publishes an inactive offer, which tells the grantor that this member may hold locks.
 
-    The singleton withdraws its own offer while holders may still clean up. This one stays until the block is
-    unregistered. It runs on the library's thread.
+    The grantor's singleton withdraws its own offer while holders may still be cleaning up. This offer stays
+    until the context is unregistered. All methods run on the library's thread.
 
     Args:
         services: The member.
-        block: The registered block.
+        block: The registered context.
         name: The name of its singleton.
-        follow: Takes each view that shows the block, and None in place of any other.
+        follow: Called with each view that shows the offer, and with None for any other view.
     """
 
     def __init__(
@@ -37,14 +37,14 @@ class LockOffer:
         self._announce()
 
     def follow(self, view: View | None) -> None:
-        """Take the next view, or None when this member is in none."""
+        """Apply the next view, or None when this member is out of the cluster. Retry a failed offer."""
         self._view = view
         if self._announced.done() and self._announced.exception() is not None:
-            self._announce()  # a member that knew no updates may have left
+            self._announce()  # a member that did not support metadata updates may have left
         self._pass_on()
 
     def withdraw(self) -> None:
-        """Let the offer go with the singleton's, which saves a view. The block must have ended its locks."""
+        """Withdraw the offer early, with the singleton's, to save a view change. No lock may be held."""
         self._services.lease.offer(self._block, None)
 
     def _announce(self) -> None:
@@ -58,7 +58,7 @@ class LockOffer:
         self._follow(view if is_shown else None)
 
     def _is_announced_in(self, view: View) -> bool:
-        """Return whether an offer in this view is this block's. An earlier block's may be about to go."""
+        """Return whether a view is recent enough to show this context's offer, not an earlier context's."""
         if not self._announced.done() or self._announced.exception() is not None:
             return False
         first = self._announced.result()

@@ -1,4 +1,4 @@
-"""The way from the grantor to one member: the direct link or, while that fails, another member."""
+"""The route from the grantor to one member: the direct link or, while that fails, a relaying member."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
 
 FIRST_TIMEOUT = 1.0
-"""Seconds for a call until calls have failed. A link that drops packets reports no error."""
+"""The initial timeout of a call in seconds. Only a timeout reveals a link that drops packets."""
 LONGEST_TIMEOUT = 10.0
 RELAYS_IN_A_ROW = 2
-"""Relays that are tried before the direct link gets its next turn."""
+"""How many relays are tried before the direct link is tried again."""
 
 
 class Route:
-    """Chooses how to call one member's block. No safety rule depends on the choice.
+    """Chooses whether the grantor calls a member directly or through a relay. Safety does not depend on it.
 
-    A failure does not tell a broken link from a slow member. So the ways take turns, and each round that
-    fails doubles the timeout.
+    A failed call does not distinguish a broken link from a slow member. So the route alternates between the
+    direct link and relays, and doubles the timeout after each failed round.
 
     Args:
-        calls: The grantor's member.
+        calls: The call service of the grantor's member.
         to: The member to reach.
-        service: The service of its block.
+        service: The name of the service that answers the polls there.
         list_relays: Returns the members that may relay, the most promising first.
     """
 
@@ -36,12 +36,12 @@ class Route:
     ) -> None:
         self._calls, self._to, self._service, self._list_relays = calls, to, service, list_relays
         self.relay: Endpoint | None = None
-        """The member in between; None for the direct link."""
+        """The member that relays the calls; None for the direct link."""
         self.timeout = FIRST_TIMEOUT
         self._relays_tried = 0
 
     def request(self, payload: bytes, parked: float = 0.0) -> Awaitable[bytes]:
-        """Call the block, which may keep the request for ``parked`` seconds before it responds."""
+        """Call the member, which may hold the request for ``parked`` seconds before it responds."""
         if self.relay is None:
             return self.request_directly(payload, parked)
         return request_through(
@@ -52,7 +52,7 @@ class Route:
         return self._calls.request(self._to, self._service, payload, self.timeout + parked)
 
     def switch(self) -> None:
-        """Take the next way, because a poll has failed."""
+        """Switch to the next relay, or back to the direct link with a longer timeout, after a failed poll."""
         relays = self._list_relays()
         if relays and (self.relay is None or self._relays_tried % RELAYS_IN_A_ROW):
             self.relay = relays[self._relays_tried % len(relays)]
@@ -61,6 +61,6 @@ class Route:
             self.relay, self.timeout = None, min(2 * self.timeout, LONGEST_TIMEOUT)
 
     def confirm(self, seconds: float) -> None:
-        """Keep the present way, on which a session has begun within so many seconds."""
+        """Record that the current route works, and adapt the timeout to a call that took ``seconds``."""
         self.timeout = min(max(FIRST_TIMEOUT, 4 * seconds), LONGEST_TIMEOUT)
         self._relays_tried = 0

@@ -1,4 +1,4 @@
-"""Runs a block of locks on the library's thread, so that a hung application delays no other member."""
+"""Runs a ``rapid.locks`` context on the library's thread, so a hung application delays no other member."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ if TYPE_CHECKING:
 
 NAME_LIMIT = 255
 ANSWER_LEASES = 5
-"""Leases for which a request that waits for no holder waits for the grantor. A failover takes fewer."""
+"""How many lease durations a non-waiting request waits for the grantor. A failover takes fewer."""
 _ENDED = "the rapid.locks context has ended"
 
 
 class Service(LockBlock):
-    """One block. To its member it is work that keeps the lease, and has no items to hand off."""
+    """The implementation of one ``rapid.locks`` context. It keeps the lease renewed, and owns no items."""
 
     _is_entered = False
     _views: Views | None = None
@@ -57,12 +57,12 @@ class Service(LockBlock):
 
     @contextmanager
     def entering(self) -> Iterator[Future[None]]:
-        """Begin to run, and surround the wait for the future, which is done when the block takes claims."""
+        """Start the service, and yield a future that is done once it accepts requests for locks."""
         if self._is_entered:
             raise StateError("this context can be entered only once; create a new one")
         self.services.require_member()
         environment = self.services.environment
-        self._context = Context()  # without the lease of the code that enters the block
+        self._context = Context()  # empty, so that it does not inherit the caller's lease
         self._context.run(current.set, environment)
         self._thread = environment.library_loop()
         self._loop = self._thread.enter(self._end)
@@ -76,7 +76,7 @@ class Service(LockBlock):
             raise
 
     def claim(self, name: str, timeout: Duration | None, limit: int, notify: Callable[[], object]) -> Claim:
-        """Check the arguments of a request, and return its claim."""
+        """Validate the arguments of a request for a lock, and return its unregistered :class:`Claim`."""
         seconds = to_seconds("timeout", inf if timeout is None else timeout)
         require_whole("limit", limit, 1, 2**31)
         self.services.require_same_process()
@@ -89,7 +89,7 @@ class Service(LockBlock):
     def hold_on_thread(
         self, name: str, timeout: Duration | None, limit: int, *, optional: bool = False
     ) -> Iterator[HeldLock | None]:
-        """Hold a lock for a ``with`` on a thread. With ``optional``, give None for a lock that is held."""
+        """Acquire a lock for a synchronous ``with``. With ``optional``, yield None if the lock is busy."""
         require_no_loop()
         changed = Event()
         claim = self.claim(name, timeout, limit, changed.set)
@@ -104,7 +104,7 @@ class Service(LockBlock):
                 changed.wait(self.claims.release(claim))
 
     def retire(self) -> Future[None]:
-        """Begin to end. The future is done when all holders have stopped."""
+        """Begin to exit the context. Return a future that is done when all lock holders have stopped."""
         if not self._ended.done():
             self._loop.call_soon_threadsafe(self.claims.stop, _ENDED, context=self._context.copy())
         return self._ended
@@ -139,7 +139,7 @@ class Service(LockBlock):
         self._main.add_done_callback(lambda task: self._end(None if task.cancelled() else task.exception()))
 
     def _end(self, error: BaseException | None) -> None:
-        """Wake whoever enters or exits the block. The library's thread calls this too if it ends first."""
+        """Wake the callers that wait for the entry or the exit. Also called if the library's thread ends."""
         self._thread.leave(self._end)
         for future in (self._ended, self._started):
             if not future.done():
@@ -147,9 +147,9 @@ class Service(LockBlock):
         self.claims.stop(_ENDED)
 
     async def _outwait_predecessor(self) -> bool:
-        """Wait while an earlier block of this name ends, and return whether this one is still wanted.
+        """Wait until an exiting context of the same name has ended. Return False if this one exits too.
 
-        A cancelled exit does not wait for its block, and the application may enter the next one at once.
+        A cancelled exit returns early, and the application may enter the next context immediately.
         """
         claims = self.claims
         for block in self.services.lease.work:
@@ -160,7 +160,7 @@ class Service(LockBlock):
         return not claims.end
 
     async def _run(self) -> None:
-        """Answer the grantor, and stand for that role, until the block ends and its holders have stopped."""
+        """Answer the grantor's polls and be a candidate for grantor, until the context has exited."""
         services, client, claims = self.services, self.services.lease, self.claims
         views = self._views = Views(services, LOCKS_PREFIX + self._name)
         if not await self._outwait_predecessor():
@@ -202,7 +202,7 @@ class Service(LockBlock):
                 await claims.close()
 
     async def _follow(self, changes: Changes, views: Views, offer: LockOffer) -> None:
-        """Pass the views on. Each is released at once, because no view takes a lock from a member of it."""
+        """Pass each view to the offer and the grantor. Release it immediately, since views move no locks."""
         with suppress(StateError):  # the member has failed, and has logged why
             async for change in changes:
                 match change:

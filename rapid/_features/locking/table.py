@@ -1,4 +1,4 @@
-"""The grantor's table: who holds each name, and who waits in which order."""
+"""The grantor's table: who holds each lock, and who waits for it in which order."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 from rapid._features.locking.wire import BUSY
 
 WAITERS_LIMIT = 10_000
-"""The most claims that wait for one name."""
+"""The maximum number of requests that may wait for one lock."""
 
 
 @dataclass(eq=False, slots=True)
 class Entry:
-    """A member's claim. ``tell`` sends it a verdict: None for a grant, or the reason for a refusal."""
+    """A request for a lock in the grantor's table. ``tell`` gets None for a grant, or a refusal's reason."""
 
     name: str
     limit: int
@@ -26,21 +26,21 @@ class Entry:
 @dataclass(slots=True)
 class _Lock:
     holders: Counter[int] = field(default_factory=Counter)
-    """The number of holders with each limit."""
+    """The number of holders that have passed each value of ``limit``."""
     queue: OrderedDict[Entry, None] = field(default_factory=OrderedDict)
 
     def has_room(self, entry: Entry) -> bool:
-        """Return whether one more holder respects each limit, so that a writer excludes later readers."""
+        """Return whether another holder would stay within its own ``limit`` and that of every holder."""
         return self.holders.total() < min((entry.limit, *self.holders))
 
 
 class Table:
-    """Grants in the order of arrival, from :meth:`open` on. A name without claims takes no memory."""
+    """The holders and waiters of all locks. After :meth:`open`, it grants requests in order of arrival."""
 
     def __init__(self) -> None:
         self._locks: dict[str, _Lock] = {}
         self._early: dict[Entry, None] = {}
-        """The waiters from before :meth:`open`. Even a try waits: its name may turn out to be free."""
+        """The requests that arrived before :meth:`open`. Even a try waits, since its lock may be free."""
         self._is_open = False
 
     def open(self) -> None:
@@ -50,7 +50,7 @@ class Table:
             self.add(entry)
 
     def add(self, entry: Entry) -> None:
-        """Record a holder whatever the limits, since it holds already. Grant, queue or refuse any other."""
+        """Add a claim: record an existing holder regardless of limits; grant, queue or refuse a request."""
         if not (entry.holds or self._is_open):
             self._early[entry] = None
             return
@@ -66,7 +66,7 @@ class Table:
             self._grant(lock)
 
     def remove(self, entry: Entry) -> None:
-        """Drop a claim, and grant to the waiters that it has kept out."""
+        """Remove a claim, and grant the lock to the waiters that now fit."""
         self._early.pop(entry, None)
         if (lock := self._locks.get(entry.name)) is not None:
             if entry.holds:

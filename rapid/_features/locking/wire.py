@@ -1,4 +1,4 @@
-"""The messages between the grantor and a block of locks.
+"""The messages between the grantor and a member's ``rapid.locks`` context.
 
 Each is a JSON array of its fields, in their order here. These bytes are released: a claim may get further
 fields, which readers ignore, and any other change needs another service name.
@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 from rapid.errors import WireError
 
 PARK = 2.0
-"""Seconds after which a block answers a poll without news, so that silence means a failure."""
+"""Seconds for which a member holds a poll when nothing changes. A longer silence means a failure."""
 BUSY = "busy"
-"""The refusal of a claim that does not wait. Any other text describes an overload."""
+"""The refusal of a non-waiting request for a held lock. Any other refusal describes an overload."""
 
 Stamp = tuple[int, int]
-"""The version of the grantor's view and the next number of its counter. It orders sessions and grants."""
+"""A session number or fencing token: the grantor's view version, and the next value of its counter."""
 Verdict = Stamp | str
 """The token of a grant, or the reason for a refusal."""
 
@@ -27,15 +27,15 @@ _STAMP_LIMIT = 1 << 64
 
 
 class Poll(NamedTuple):
-    """The grantor's request, which delivers verdicts and may ask for a :class:`Report`."""
+    """The grantor's call to a member. It delivers grants and refusals, and may ask for a :class:`Report`."""
 
     identity: tuple[str, str]
     """The cluster id and the addressee's node id, in hex: another process may have taken its address."""
     session: Stamp
     polls: bool
-    """Whether it asks for a report. Otherwise the response is empty, and comes at once."""
+    """Whether the grantor asks for a report. Otherwise the response is empty and immediate."""
     verdicts: Sequence[tuple[int, Verdict]]
-    """Each with the number of its claim."""
+    """The grants and refusals, each with the number of the claim that it answers."""
 
     def encode(self) -> bytes:
         return _encode(self).encode()
@@ -52,21 +52,21 @@ class Poll(NamedTuple):
 
 
 class Listed(NamedTuple):
-    """A claim, as its member reports it."""
+    """A lock that a member holds or waits for, as listed in its report to the grantor."""
 
     number: int
     name: str
     limit: int
     waits: bool
-    """Whether it waits for other holders, unlike a try."""
+    """Whether the request waits while the lock is held, instead of being refused."""
     holds: bool
 
 
 class Report(NamedTuple):
-    """A block's response to a poll."""
+    """A member's response to the grantor's poll: the locks that it holds, waits for or has released."""
 
     is_whole: bool
-    """Whether it lists all claims, as the first report of a session does. Later ones list the new claims."""
+    """Whether the report lists all claims, as a session's first does. Later ones list only new claims."""
     ended: Sequence[int]
     """The numbers of the claims that were released or withdrawn."""
     claims: Sequence[Listed]

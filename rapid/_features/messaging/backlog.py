@@ -5,14 +5,14 @@ from __future__ import annotations
 from rapid._base.concurrency.originals import Lock
 
 OVERHEAD = 128
-"""Bytes that a queued message counts beyond its payload, so that empty messages are bounded too."""
+"""Bytes added to each queued message's size, so that the limit also bounds the number of empty ones."""
 BATCH_MESSAGES = 2048
 BATCH_BYTES = 256 * 1024
-"""A batch is full at either limit."""
+"""A batch of messages is full at this many bytes, or at ``BATCH_MESSAGES`` messages."""
 
 
 class Backlog:
-    """One numbered queue for all listeners, each of which has a position in it. Thread-safe.
+    """The queue of outgoing messages, numbered and shared by all listeners. Thread-safe.
 
     Beyond ``limit`` bytes the oldest messages are dropped. The newest always stays, so that a later batch
     reveals each gap.
@@ -35,7 +35,7 @@ class Backlog:
                 self._drop_oldest()
 
     def read(self, position: int) -> tuple[int, list[bytes]]:
-        """Return the number of the first message from this position on, and a batch that starts with it."""
+        """Return the next batch of queued messages from ``position`` on, with the number of its first."""
         with self._lock:
             first, size, batch = max(position, self.start), 0, list[bytes]()
             for number in range(first, min(self.end, first + BATCH_MESSAGES)):

@@ -1,7 +1,7 @@
 """The wire format of published messages.
 
-Two blocks exchange batches: a request holds messages, and its response is a batch without any. An empty batch
-serves as a greeting and as a poll. Little-endian::
+Two contexts exchange batches: a request holds messages, and its response is a batch without any. An empty
+batch serves as a greeting and as a poll. Little-endian::
 
     origin: u64   session: u64   addressee: u64   first: u64   flags: u8   count: u32
     count lengths: u32   count payloads
@@ -19,32 +19,32 @@ from typing import NamedTuple
 from rapid.errors import WireError
 
 LISTENS = 1
-"""The block has a handler, and wants published messages."""
+"""Flag: the sender has a handler, and wants published messages."""
 LAST = 2
-"""The block ends, and no message follows this batch."""
+"""Flag: the sender's context is exiting, and no message follows this batch."""
 FINAL = 4
-"""The member leaves, and no block follows the one that has ended."""
+"""Flag: the sender is leaving the cluster, and will not enter another context of this name."""
 EARLY = 8
-"""A copy that is not confirmed, and so may be lost. It is taken only where it leaves no gap."""
+"""Flag: an unconfirmed copy, which may be lost. The listener ignores it if earlier messages are missing."""
 ALARMS = 16
-"""The sender raises an alarm for a listener that lacks its messages, so only its neighbours need poll it."""
+"""Flag: the sender raises an alarm if a listener lacks its messages, so only its neighbours need poll it."""
 MOVED = 32
-"""The sender has listened in another cluster, whose messages the addressee lacks. 0.3.0 ignores it."""
+"""Flag: the sender comes from another cluster, whose messages the addressee lacks. 0.3.0 ignores it."""
 
 _HEADER = struct.Struct("<QQQQBI")
 
 
 class Batch(NamedTuple):
-    """Consecutive messages of one block."""
+    """Consecutive published messages from one sender, as sent in one request."""
 
     origin: int
-    """The random identity of the sequence of numbers, which the sender's blocks of one name share."""
+    """The random id of the sender's message numbering, which its successive contexts of one name share."""
     session: int
-    """The random identity of the sending block; 0 in a batch of the ledger."""
+    """The random id of the sending context; 0 if the batch comes from the member's ``Ledger``."""
     addressee: int
-    """The session of the block that may take the messages, or 0 while it is unknown."""
+    """The ``session`` of the context that may accept the messages, or 0 while that is unknown."""
     first: int
-    """The number of the first message. The addressee will get none with a lower number."""
+    """The number of the first message. The addressee will receive no more messages with a lower number."""
     flags: int
     payloads: Sequence[bytes] = ()
 
@@ -52,7 +52,7 @@ class Batch(NamedTuple):
         return b"".join(self.encode_apart())
 
     def encode_apart(self) -> tuple[bytes, bytes]:
-        """Return the head and the rest. A single payload is not copied, so listeners share a large one."""
+        """Encode the batch as two byte strings to be sent in order, so a single payload is not copied."""
         count = len(self.payloads)
         head = _HEADER.pack(*self[:5], count) + struct.pack(f"<{count}I", *map(len, self.payloads))
         return (head, self.payloads[0]) if count == 1 else (b"", b"".join([head, *self.payloads]))

@@ -1,4 +1,4 @@
-"""The block ``rapid.messages``."""
+"""The context manager ``rapid.messages``."""
 
 from __future__ import annotations
 
@@ -42,15 +42,15 @@ if TYPE_CHECKING:
 
 QUEUE_LIMIT = 64 * 1024 * 1024
 NAME_LIMIT = 255
-"""The most bytes in the name of a block."""
+"""The maximum length of a topic's name in bytes."""
 ERROR_LIMIT = 1000
-"""The most characters of a handler's exception that reach the caller."""
+"""The maximum number of characters of a handler's exception that are sent to the caller."""
 GREETING_TIMEOUT = 1.0
 """Seconds that entering waits for a member that does not answer."""
 EXIT_TIMEOUT = 2.0
-"""Seconds that the end of the block waits for a listener without progress, and again for its own handlers."""
+"""Seconds that the exit waits for listeners that make no progress, and again for its own handlers."""
 WARNING_INTERVAL = 10.0
-"""Seconds between two warnings of one kind. The counters miss nothing."""
+"""The minimum time in seconds between two warnings of one kind. The counters still count every event."""
 
 _RESULT, _RAISED = b"\0", b"\1"
 _ANY_PROCESS = bytes(16)
@@ -60,7 +60,7 @@ Handler = Callable[[Member, bytes], Awaitable[bytes | None] | bytes | None]
 
 
 def require_name(field: str, name: object, prefix: str = "") -> None:
-    """Raise :class:`SettingsError` unless a block can have this name after the prefix."""
+    """Raise :class:`SettingsError` unless ``prefix + name`` is a valid name for a topic."""
     limit = NAME_LIMIT - len(prefix)
     if not isinstance(name, str) or not name.isprintable() or len(name.encode()) > limit:
         raise SettingsError(field, f"expected a printable string of at most {limit} bytes, got {name!r:.80}")
@@ -212,7 +212,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._exchange.publish(check_bytes("the payload", payload))
 
     def _send(self, payload: bytes) -> int:
-        """Publish from the block's own loop, for a caller that awaits :meth:`_confirm` with the result."""
+        """Publish from the context's event loop, and return the message's number for :meth:`_confirm`."""
         self._require_running()
         return self._exchange.send(check_bytes("the payload", payload))
 
@@ -324,7 +324,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         return task
 
     def _is_stopped(self) -> bool:
-        """Return whether the block has ended, or a shutdown has cancelled all tasks of its loop."""
+        """Return whether the context has ended, or a shutdown has cancelled all tasks of its loop."""
         return self._has_stopped or (self._following is not None and is_cancelled(self._following))
 
     async def _stop(self) -> None:
@@ -342,7 +342,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
                 match change:
                     case ViewChange(removed=removed):
                         for gone in removed:
-                            is_me = gone.endpoint == self._cluster.endpoint  # Evicted tells of that
+                            is_me = gone.endpoint == self._cluster.endpoint  # the change Evicted reports that
                             if not (is_me or self._exchange.ends_without_loss(gone.member)):
                                 self._inbox.remove(gone)
                     case ViewGap():

@@ -1,7 +1,16 @@
-"""Finds the members that have entered a block of the same name, and exchanges batches with them.
+"""Delivers published messages to the listeners of a topic: in order, at most once, and with gaps revealed.
 
-Blocks greet each other over the call transport. Offers in the metadata would need a quorum, and would cost a
-view change at each entry and exit.
+One call for each message would be simpler, but the transport lets small calls overtake large ones, and a call
+that times out may or may not have arrived. A retry would duplicate the message, and no retry would lose it
+silently.
+
+So a sender numbers its messages, keeps **one batch in flight to each listener**, and repeats the batch until
+it is confirmed. The listener discards numbers that it has seen, and calls ``missed`` when numbers are
+skipped. A confirmation doubles the cost of a small message, so small messages are first sent as unconfirmed
+*early copies*, and one later batch repeats them all. The guarantees rest on the batches alone.
+
+Contexts find each other by *greeting* every member with an empty batch. Offers in the metadata, as exclusive
+work uses them, would need a quorum, and would cost a view change at each entry and exit.
 """
 
 from __future__ import annotations
@@ -29,9 +38,9 @@ if TYPE_CHECKING:
 TIMEOUT = 6.0
 """Seconds that the answer to a small batch may take."""
 EARLY_MESSAGES, EARLY_BYTES = 64, 2048
-"""The most unconfirmed messages that go ahead as copies, and the most bytes in a copy."""
+"""Limits for early copies: the unconfirmed messages for each listener, and the bytes in one copy."""
 CONFIRM_DELAY = 0.25
-"""Seconds until the batch that follows such copies."""
+"""Seconds between an early copy of messages and the batch that repeats them and is confirmed."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.02, 1.0
 """Seconds between the attempts to send a batch."""
 SLOWEST_LINK = 100_000
@@ -39,13 +48,7 @@ SLOWEST_LINK = 100_000
 
 
 class Exchange:
-    """Keeps one batch in flight to each listener, and repeats it until it is confirmed.
-
-    A single batch keeps the order, which the transport does not: small calls overtake large ones.
-
-    A confirmation doubles the cost of a small message. So those go ahead as unconfirmed copies, and one later
-    batch repeats them all. The promises rest on the batches alone.
-    """
+    """Sends one context's messages to each listener in confirmed batches, and receives batches."""
 
     def __init__(
         self,
@@ -78,7 +81,7 @@ class Exchange:
         self._confirming: asyncio.TimerHandle | None = None
         self._changed = Wakeup()
         self._unaware: set[bytes] = set()
-        """The node ids of the members that have not answered in time, and may publish past this block."""
+        """The node ids of members that did not answer the greeting, and may not be sending here yet."""
 
     def publish(self, payload: bytes) -> None:
         """Queue a message for all listeners. Thread-safe."""
@@ -88,7 +91,7 @@ class Exchange:
             self._mailbox.post(self._send_all)
 
     def send(self, payload: bytes) -> int:
-        """Queue a message and send it at once, without an early copy. Return its number."""
+        """Queue a message, send it immediately in a confirmed batch, and return its number."""
         self.follow_view()  # first, because a new peer begins at the end of the backlog
         self._backlog.append(payload)
         self._send_all(early=False)
@@ -97,7 +100,7 @@ class Exchange:
     async def confirm(self, number: int, seconds: float, *, again: bool = False) -> list[Member]:
         """Wait until the listeners have confirmed a message, and return those that have not.
 
-        A listener costs the whole time once: until it answers again, nobody waits for it, unless ``again``.
+        A listener that has caused a timeout is not waited for until it answers again, unless ``again``.
         """
         await self._until(
             lambda: all(peer.is_late and not again for peer in self.find_behind(number + 1)), seconds
@@ -107,21 +110,21 @@ class Exchange:
         return [peer.member for peer in behind]
 
     def find_behind(self, end: int | None = None) -> list[Peer]:
-        """Return the listeners that lack messages, of those before this number."""
+        """Return the listeners that have not confirmed all messages before ``end``; by default, all."""
         end = self._backlog.end if end is None else end
         return [peer for peer in self.peers.values() if peer.lacks(end)]
 
     @property
     def owes_count(self) -> bool:
-        """Whether a listener has not learned that it lacks messages of an earlier block."""
+        """Whether some listener has yet to learn that it missed messages of an earlier context here."""
         return self._account.owes_count(self._services.view or ())
 
     def ends_without_loss(self, member: Member) -> bool:
-        """Return whether this listener has confirmed all messages of a member, however that ends."""
+        """Return whether a member's removal cannot have lost any of its messages to this listener."""
         return is_sender(member) and member.node_id not in self._unaware
 
     def follow_view(self) -> None:
-        """Greet the members that are new in the newest view, and give up those that are gone."""
+        """Greet the members that are new in the newest view, and forget those that are gone."""
         view, me = self._services.view, self._services.endpoint
         if view is None or view is self._view or self._stopped:
             return
@@ -147,19 +150,19 @@ class Exchange:
         self.wake()
 
     def _announce_move(self) -> None:
-        """Have the listeners of this cluster call ``missed``: no number reveals the former one's senders."""
+        """Tell the listeners that this member comes from another cluster, so that they call ``missed``."""
         for peer in self.peers.values():
             if peer.present and peer.listens:
                 peer.needs_move_notice = peer.due = True
                 self._start(peer)
 
     def poll(self, peer: Peer) -> None:
-        """Send a peer a batch, or ask its ledger, until it answers."""
+        """Ask a member how many messages it has published, and retry until it answers."""
         peer.due, peer.unanswered = True, 1
         self._start(peer)
 
     async def answer(self, sender: Endpoint, request: bytes) -> bytes:
-        """Take a batch, and tell its sender where this block's messages for it begin."""
+        """Receive a batch, and respond with the number of the next message that its sender will get."""
         self.follow_view()
         batch = self._decode(request)
         if (peer := self.peers.get(sender)) is None:
@@ -173,9 +176,9 @@ class Exchange:
         return self._compose(peer, max(peer.position, self._backlog.start), []).encode()
 
     async def greet(self, seconds: float) -> None:
-        """Wait until each member has answered, so that its later messages come here."""
+        """Announce this context to every member, and wait up to ``seconds`` for their answers."""
         self.follow_view()
-        self._take_own(self._own_position, [])  # opens this block's own stream while it may begin anywhere
+        self._take_own(self._own_position, [])  # open the local stream while any first number is allowed
         await self._until(lambda: all(peer.greeted for peer in self.peers.values()), seconds)
         self._unaware = {peer.member.node_id for peer in self.peers.values() if not peer.greeted}
 
@@ -186,12 +189,12 @@ class Exchange:
         return await self._until(lambda: self._confirmed() >= end, seconds)
 
     async def finish(self, grace: float) -> None:
-        """Send the remaining messages and the last batch, for as long as any listener makes progress."""
+        """Send the remaining messages, and wait until they are confirmed or progress stops for ``grace``."""
         self._closing = True
         self._send_all()
 
         def unfinished() -> list[tuple[Endpoint, int]]:
-            # a block that only sends lacks nothing, and learns of this end at its next batch
+            # a context that only sends lacks nothing, and learns of this end at its next batch
             listeners = [one for one in self.peers.values() if one.present and one.listens]
             return [(one.member.endpoint, one.position) for one in listeners if not one.finished]
 
@@ -202,7 +205,7 @@ class Exchange:
             pass
 
     def stop(self) -> None:
-        """Send nothing more. Listeners that lack messages learn so from the ledger."""
+        """Stop sending. Listeners that still lack messages learn of the loss from the member's ledger."""
         self._stopped = True
         self._confirm()  # only cancels its timer
         self.wake()
@@ -241,7 +244,7 @@ class Exchange:
             self._confirming = self._confirming or self._loop.call_later(CONFIRM_DELAY, self._confirm)
 
     def _confirm(self) -> None:
-        """Send the batches that early copies have put off."""
+        """Send confirmed batches now to all listeners that lack messages or have only early copies."""
         if self._confirming is not None:
             self._confirming.cancel()
             self._confirming = None
@@ -281,7 +284,7 @@ class Exchange:
         peer.due, session = False, peer.session
         if not peer.listens:
             peer.position = self._backlog.end
-        # a greeting has no messages: a repeated batch must not reach a second block at that address
+        # a greeting has no messages: a repeated batch must not reach a second context at that address
         first, payloads = self._backlog.read(peer.position) if session else (peer.position, [])
         if first > peer.position:  # the backlog has overflowed; the number in the batch tells the listener
             self._dropped(peer.member, first - peer.position)
@@ -303,10 +306,10 @@ class Exchange:
         except CallError:
             return False
         peer.needs_move_notice &= not batch.flags & MOVED
-        if peer.session not in (session, answer.session):  # a later block has greeted meanwhile
+        if peer.session not in (session, answer.session):  # a later context has greeted meanwhile
             return True
         self._learn(peer, answer)
-        if session in (0, answer.session):  # otherwise another block has answered, and has taken nothing
+        if session in (0, answer.session):  # otherwise another context answered, and took nothing
             self._account.uninformed.pop(peer.member.endpoint, None)
             peer.is_late = False
             peer.position = max(peer.position, first + len(payloads))
@@ -314,7 +317,7 @@ class Exchange:
         return peer.session == answer.session
 
     async def _audit(self, peer: Peer) -> bool:
-        """Ask a member without a block what it has published, and return whether an answer came."""
+        """Ask a member outside the context how many messages it has published. Return whether it answered."""
         peer.due, at = False, peer.member.endpoint
         try:
             if count := await self._services.calls.request(
@@ -346,19 +349,19 @@ class Exchange:
             raise NotExecuted("the batch is malformed") from None
 
     def _learn(self, peer: Peer, batch: Batch) -> None:
-        """Take a request or a response of a peer."""
+        """Update a member's record from a batch that it has sent, and queue the batch's messages."""
         peer.mark_heard()
         self._unaware.discard(peer.member.node_id)  # this batch has the number that reveals any gap
-        # the last batch of an earlier block may come after the greeting of its successor
+        # the last batch of an earlier context may come after the greeting of its successor
         if batch.session not in (0, peer.session) and not (peer.session and batch.flags & LAST):
-            if peer.session or not peer.present:  # a new block gets what is published from now on
+            if peer.session or not peer.present:  # a new context gets what is published from now on
                 peer.position = self._backlog.end
             peer.session, peer.present, peer.finished = batch.session, True, False
         if batch.session and batch.session == peer.session:
             peer.listens, peer.needs_polls = bool(batch.flags & LISTENS), not batch.flags & ALARMS
             peer.present &= not batch.flags & LAST
         if self.listens:
-            if batch.addressee not in (0, self._session):  # for an earlier block on this member
+            if batch.addressee not in (0, self._session):  # for an earlier context on this member
                 batch = batch._replace(first=batch.first + len(batch.payloads), payloads=())
             self._inbox.accept(peer.member, batch)
             if batch.flags & MOVED and not self._inbox.entering:
@@ -374,8 +377,8 @@ class Exchange:
         return min([own, *(one.position for one in self.peers.values() if one.present and one.listens)])
 
     def wake(self) -> None:
-        """Free the confirmed messages, and have the waiting calls look again."""
-        # once for all confirmations of this turn, because each look costs a step for each peer
+        """Schedule freeing the confirmed messages, and waking the tasks that wait for confirmations."""
+        # once for each iteration of the event loop, because each check visits every peer
         if not self._releasing:
             self._releasing = True
             self._loop.call_soon(self._release)
@@ -386,7 +389,7 @@ class Exchange:
         self._changed.fire()
 
     async def _until(self, condition: Callable[[], bool], seconds: float) -> bool:
-        """Wait for a condition, at most until this block or its member ends, and return whether it holds."""
+        """Wait for a condition, at most until the context or the member ends; return whether it holds."""
         await self._changed.until(
             lambda: condition() or self._stopped or self._services.closed, clock() + seconds
         )

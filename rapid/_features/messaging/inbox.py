@@ -15,13 +15,13 @@ from rapid.overlay.cut import Removal
 from rapid.overlay.member import Member
 
 STREAMS_REMEMBERED = 1024
-"""Streams that are kept after their senders were removed, to recognise a repeated batch if one returns."""
+"""How many removed senders are remembered, to recognise a repeated batch if one of them returns."""
 DELIVERIES_PER_TURN = 64
-"""Handlers that do not wait give the event loop a turn after so many messages."""
+"""Delivery yields to the event loop after this many messages, in case the handler never awaits."""
 
 
 class Stream:
-    """The messages of one sender."""
+    """The received messages of one sender that wait for the handler."""
 
     def __init__(self, sender: Member, expected: int) -> None:
         self.sender = sender
@@ -30,7 +30,7 @@ class Stream:
         self.is_final = False
         """Whether the sender has said that it will publish nothing more."""
         self.queue: deque[bytes | str] = deque()
-        """Payloads, and between them the reason for each gap."""
+        """The undelivered payloads in order. A str between them is the reason for a possible loss."""
         self.size = 0
         self.worker: Worker | None = None
 
@@ -40,10 +40,10 @@ class Stream:
 
 
 class Inbox:
-    """Delivers each sender's messages and gaps in order, on a task for each sender.
+    """Delivers each sender's messages in order, on one task per sender, and reports possible losses.
 
-    A gap waits for the messages before it: a cache that was emptied must not be filled from older messages.
-    ``deliver`` returns whether its message was handled.
+    A loss is reported only after the messages before it were handled: a cache that ``missed`` has emptied
+    must not be refilled from older messages. ``deliver`` returns whether its message was handled.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Inbox:
         is_stopped: Callable[[], bool],
     ) -> None:
         self.entering = True
-        """While true, a stream may begin anywhere: earlier messages were published before the block began."""
+        """True while the context is being entered. Messages published before then do not count as lost."""
         self._limit = limit
         self._deliver = deliver
         self._report = report
@@ -64,17 +64,17 @@ class Inbox:
         self._is_stopped = is_stopped
         self._streams: dict[int, Stream] = {}
         self._notices = Stream(me, 0)
-        """The gaps that belong to no known stream."""
+        """The reports of possible losses that belong to no known sender."""
         self._size = 0
 
     @property
     def tasks(self) -> list[asyncio.Task[None]]:
-        """The deliveries that are under way."""
+        """The tasks that are currently delivering messages."""
         workers = (one.worker for one in (*self._streams.values(), self._notices))
         return [worker.task for worker in workers if worker and worker.task]
 
     def accept(self, sender: Member, batch: Batch) -> None:
-        """Queue the messages of a batch that are new."""
+        """Queue a batch's messages for the handler, skipping duplicates and recording any gap."""
         stream = self._streams.get(batch.origin)
         if batch.flags & EARLY and (stream is None or batch.first > stream.expected):
             return
@@ -101,7 +101,7 @@ class Inbox:
             self.accept(stream.sender, batch)
 
     def remove(self, gone: Removal) -> None:
-        """Report a member that is gone, unless it has accounted for all its messages."""
+        """Report a possible loss for a removed member, unless it has confirmed its last message."""
         if not self._find(gone.member).is_final:
             self.suspect(
                 gone.member, "has left without confirming its last message" if gone.left else "has failed"
@@ -127,7 +127,7 @@ class Inbox:
         return next(found, self._notices)
 
     def _make_room(self, size: int) -> None:
-        """Drop the longest queues until so many more bytes fit, so that a flood costs only its sender's."""
+        """Drop the longest queues until ``size`` more bytes fit, so a flood loses only its own messages."""
         while self._size and self._size + size > self._limit:
             stream = max(self._streams.values(), key=lambda stream: stream.size)
             self._size -= stream.size
@@ -172,6 +172,6 @@ class Inbox:
 
 
 def _is_unchanged(before: Context) -> bool:
-    """Return whether the present context has the very values of an earlier copy."""
+    """Return whether all context variables still refer to the same objects as in ``before``."""
     now = copy_context()
     return len(now) == len(before) and all(now.get(key, now) is value for key, value in before.items())

@@ -23,23 +23,27 @@ if TYPE_CHECKING:
     from rapid._member.runtime.services import Services
 
 LEDGER_SERVICE = "published"
-"""Takes the service name of a block. Answers with an empty batch, or with nothing unless that has ended."""
+"""The service that tells how many messages a member has published.
+
+The request is a topic's service name. The response is a batch without messages if the member has exited a
+context of that topic, and otherwise empty.
+"""
 
 
 @dataclass
 class Account:
-    """The messages of one name. Each block continues the numbers of the block before it."""
+    """One member's outgoing messages on one topic. Each context continues its predecessor's numbering."""
 
     origin: int
     backlog: Backlog
     is_open: bool = True
     listeners: dict[Endpoint, None] = field(default_factory=dict)
-    """The listeners that have heard of the last block's end, and so await the member's farewell."""
+    """The listeners that know of the last context's exit, and are to be told when the member leaves."""
     uninformed: dict[Endpoint, None] = field(default_factory=dict)
-    """The listeners that lack messages of an ended block, and have not learned that. Both threads use it."""
+    """The listeners that have missed messages of an exited context, and do not know. Used by both threads."""
 
     def owes_count(self, view: Container[Endpoint]) -> bool:
-        """Return whether a listener of this view must still learn how many messages there were."""
+        """Return whether a listener in the view has yet to learn that it missed messages."""
         for listener in list(self.uninformed):
             if listener not in view:  # it has called missed for its eviction
                 self.uninformed.pop(listener, None)
@@ -50,7 +54,7 @@ class Account:
 
 
 class Ledger:
-    """The accounts of one member. Thread-safe."""
+    """Counts one member's published messages on each topic, even after the contexts exit. Thread-safe."""
 
     def __init__(self, services: Services) -> None:
         self._services = services
@@ -61,7 +65,7 @@ class Ledger:
         services.before_leave(self._send_farewell)
 
     def open(self, service: str, queue_limit: int) -> Account:
-        """Return the account of a new block. Raises :class:`StateError` when it has one, or is final."""
+        """Return the account for a new context. Raise StateError if one is open, or the member is leaving."""
         with self._lock:
             if self._is_leaving:
                 raise StateError("the member is leaving")
@@ -78,7 +82,7 @@ class Ledger:
             return account
 
     async def _send_farewell(self) -> None:
-        """Tell the listeners that the counts are final. One that is not told calls ``missed`` in vain."""
+        """Send the listeners the final message counts before leaving, so they need not call ``missed``."""
         with self._lock:
             self._is_leaving = True
             ended = {service: account for service, account in self._accounts.items() if not account.is_open}
@@ -97,7 +101,7 @@ class Ledger:
         )
 
     async def _answer(self, listener: Endpoint, service: bytes) -> bytes:
-        is_leaving = self._is_leaving  # first: until then another block may follow the account's
+        is_leaving = self._is_leaving  # read first: until it is set, another context may be entered
         account = self._accounts.get(service.decode(errors="replace"))
         if account is None or account.is_open:
             return b""
@@ -105,7 +109,7 @@ class Ledger:
             # without those that are gone, which a long-lived member would collect
             account.listeners = {one: None for one in (*account.listeners, listener) if one in view}
         account.uninformed.pop(listener, None)
-        # without a block it can raise no alarm, so its neighbours do that while the flag is missing
+        # without a context this member can raise no alarm; its neighbours do while the flag is missing
         flags = 0 if account.owes_count(self._services.view or ()) else ALARMS
         # a listener that enters during a slow leave is too late for the farewell
         return account.encode(flags | FINAL * is_leaving)

@@ -1,4 +1,4 @@
-"""What a block knows of another member of its view."""
+"""A ``rapid.messages`` context's record of another member."""
 
 from __future__ import annotations
 
@@ -7,49 +7,52 @@ import asyncio
 from rapid.overlay.member import SENDER_KEY, Member
 
 CONFIRMED, UNCONFIRMED = "confirmed", "unconfirmed"
-"""The values of ``SENDER_KEY``. A sender states the second before it gives up waiting for a listener."""
+"""The values of the metadata key ``SENDER_KEY``, which marks a member that only sends.
+
+The member states ``UNCONFIRMED`` before it stops waiting for a listener's confirmation, or if it never waits.
+"""
 
 
 def is_sender(member: Member) -> bool:
-    """Return whether a member has no handler, and each of its messages is confirmed before it goes on.
+    """Return whether a member only sends, and waits for the confirmation of each message.
 
-    Its end loses nothing, so listeners neither poll it nor call ``missed`` for it.
+    Its failure loses no message, so listeners neither poll it nor call ``missed`` for it.
     """
     return member.metadata.get(SENDER_KEY) == CONFIRMED
 
 
 class Peer:
-    """Another member of the view, and how far its block has got in this one's messages."""
+    """Another member of the view, and which of this member's messages it has confirmed."""
 
     def __init__(self, member: Member, position: int) -> None:
         self.member = member
         self.position = position
-        """The number of the first message that it has not confirmed."""
+        """The number of the first message that the peer has not confirmed."""
         self.copied = position
-        """The number of the first message of which it was sent no early copy."""
+        """The number of the first message that was not yet sent to the peer as an unconfirmed copy."""
         self.session = 0
-        """The session of its block; 0 until it has answered."""
+        """The random id of the peer's context; 0 until the peer has answered."""
         self.present = True
-        """False once it is known not to be in the block. It greets this member when it enters."""
+        """False once the peer is known to be outside the context. It greets this member when it enters."""
         self.listens = not is_sender(member)
         self.greeted = False
-        """Whether it has answered, and so knows of this block or has none."""
+        """Whether the peer has answered, and so either knows of this context or has none itself."""
         self.finished = False
-        """Whether it has confirmed the last batch."""
+        """Whether the peer has confirmed the last batch of this exiting context."""
         self.due = True
-        """Whether it needs a batch even when there is no message."""
+        """Whether the peer must be sent a batch even without new messages, as a greeting, poll or retry."""
         self.is_late = False
-        """Whether a sender has waited for it in vain, and it has confirmed nothing since."""
+        """Whether a wait for the peer's confirmation has timed out, and it has confirmed nothing since."""
         self.needs_polls = False
-        """Whether all listeners must poll it: it runs 0.3.0, or its last block has left one uninformed."""
+        """Whether all listeners must poll the peer: it runs 0.3.0, or it exited with messages unsent."""
         self.needs_move_notice = False
-        """Whether it must still learn that this listener has come from another cluster."""
+        """Whether the peer has yet to learn that this member has come from another cluster."""
         self.quiet = self.unanswered = 0
-        """The ticks since it was last heard, and since it was polled."""
+        """Polling rounds since the peer was last heard, and since its unanswered poll (0 for none)."""
         self.task: asyncio.Task[None] | None = None
 
     def lacks(self, end: int) -> bool:
-        """Return whether it listens, and has not confirmed all messages before this number."""
+        """Return whether the peer is a listener that has not confirmed all messages before ``end``."""
         return self.present and self.listens and self.position < end
 
     def mark_heard(self) -> None:

@@ -5,11 +5,11 @@ all is well, each polls only its *neighbours*: on the ring of node ids, the memb
 in each direction. An *alarm* has every listener poll every member for a while. It passes from neighbour to
 neighbour, and is raised
 
-- by a block with messages that a listener does not confirm, and
+- by a context with messages that a listener does not confirm, and
 - by a listener with a neighbour that is silent, or that cannot raise one itself.
 
-So a listener that lacks a message gets an alarm. Either working links between neighbours lead to it from the
-sender. Or they do not, and then some listener to which they do lead from it has a silent neighbour.
+So a listener that lacks a message always gets an alarm. If working links between neighbours connect it to the
+sender, the sender's alarm reaches it. Otherwise some listener that it is connected to has a silent neighbour.
 """
 
 from __future__ import annotations
@@ -29,26 +29,26 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
 
 TICK = 3.0
-"""Seconds between a block's looks at its peers. It counts ticks, so its own pauses are no silence."""
+"""Seconds per polling round, or tick. Silence is counted in ticks, so a local pause is not silence."""
 QUIET_TICKS = {True: 2, False: 5}
-"""Ticks after which a quiet peer is polled, by whether it is in the block."""
+"""Polling rounds without contact after which a member is polled, by whether it is in the context."""
 POLLS_PER_TICK = 30
-"""The most new polls in a tick, for each of those two kinds."""
+"""The maximum number of new polls per round, separately for members in and outside the context."""
 SILENT_TICKS = 3
-"""Ticks of an unanswered poll after which, and again after which, a peer's messages count as missed."""
+"""``missed`` is called each time a poll has stayed unanswered for this many more polling rounds."""
 NEIGHBOURS = 4
-"""The listeners in each direction that a listener always polls."""
+"""How many listeners a listener always polls in each direction on the ring of node ids."""
 ALARM_TICKS = 6
-"""Ticks for which an alarm lasts. A cause that remains renews it, at the latest with the next slow poll."""
+"""Polling rounds for which an alarm makes a listener poll all members. A lasting cause renews it."""
 ALARMS_PER_TICK = 3
-"""The most alarms that a member passes on in a tick. By then all listeners poll all members anyway."""
+"""The maximum number of alarms that a member forwards per round. By then everyone polls everyone."""
 
 _ALARM = struct.Struct("<16sH")
-"""The node id of the member to poll first, and the hops that are left, so that no alarm circles for ever."""
+"""An alarm on the wire: the node id of the member to poll first, and the number of hops left."""
 
 
 class Watch:
-    """Polls the quiet peers of a block, reports the silent ones, and raises and passes on alarms."""
+    """Detects lost messages by polling members that have been quiet, and raises and forwards alarms."""
 
     def __init__(self, services: Services, service: str, exchange: Exchange, inbox: Inbox) -> None:
         self._services = services
@@ -58,9 +58,9 @@ class Watch:
         self._inbox = inbox
         self._alarm_ticks = 0
         self._passed_on: list[bytes] = []
-        """The suspects of this tick's alarms."""
+        """The node ids named in the alarms that were forwarded in this polling round."""
         self._behind: dict[Peer, int] = {}
-        """The position of each listener that lacked messages at the last tick."""
+        """The first unconfirmed message of each listener that was behind in the last polling round."""
 
     async def run(self) -> None:
         await asyncio.sleep(TICK * environment().random.random())  # members that enter together poll apart
@@ -73,7 +73,7 @@ class Watch:
             await asyncio.sleep(TICK)
 
     async def answer(self, sender: Endpoint, request: bytes) -> bytes:
-        """Take an alarm."""
+        """Receive an alarm about possibly lost messages: forward it, and poll the member that it names."""
         if len(request) != _ALARM.size:
             self._services.count("malformed:call")
             return b""
@@ -110,7 +110,7 @@ class Watch:
         self._inbox.forget_former(self._services.view or ())
 
     def _is_stuck(self) -> bool:
-        """Return whether a listener lacks messages of this member, and has confirmed none for a tick."""
+        """Return whether a listener lacks this member's messages, and has made no progress for a round."""
         before, self._behind = self._behind, {peer: peer.position for peer in self._exchange.find_behind()}
         return any(before.get(peer) == at for peer, at in self._behind.items()) or self._exchange.owes_count
 

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 LONGEST_SLEEP = 1.0
 """Seconds between two readings of the wall clock, which may be set at any time."""
 HUNG_AFTER = 60 * SECOND
-"""For how long a job may keep the next tick waiting, unless ``max_lateness`` is shorter."""
+"""A job counts as hung once it delays the next tick this long, or by ``max_lateness`` if shorter."""
 LATE = "they are later than max_lateness"
 
 
@@ -141,10 +141,10 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         self._stepping = asyncio.Lock()
         self._watcher: asyncio.Task[None] | None = None
         self._claimed: Progress | None = None
-        """This member's last claim. It may be stored while the lease lapses, and its job start later."""
+        """The record with this member's last claim of a tick. The job may not have started yet."""
         self._owned_since = self._stepped_at = -inf
         self._known: tuple[str, Progress] | None = None
-        """The last record that this member has seen, and its cluster."""
+        """The cluster id and the schedule's record that this member has last seen."""
         self._behind_since: int | None = None
         self._declined = self._defers = False
         self._is_eligible = True
@@ -212,14 +212,14 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             await self._cluster.wait_for(predicate=lambda view: values_refusal(view) is None)
         while not draining.is_set():
             async with self._stepping:
-                # of two blocks with one job on this member, the later one has the newer rule
+                # if this member has entered the schedule twice, the later context has the newer rule
                 pause = await self._step(token) if self._schedules.find(self._name) is self else inf
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(pause, LONGEST_SLEEP)):
                     await draining.wait()
 
     async def _drain(self, token: FencingToken) -> None:
-        """Let the present tick finish, and record that, so that the next owner does not repeat it."""
+        """Let the running job finish, and store that it has, so the next owner does not repeat its tick."""
         self._draining.set()
         async with self._stepping:
             value, record = self._read()
@@ -227,7 +227,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
                 await self._store(value, record.move_to(record.position))
 
     async def _step(self, token: FencingToken) -> float:
-        """Take the action that the record calls for; return the seconds until the next one."""
+        """Do the owner's next action, such as claiming and running a tick. Return the seconds to wait."""
         await self._carry_over()
         now = await self._read_time()
         view, (value, stored) = self._cluster.view, self._read()
@@ -258,7 +258,11 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         return 0.0
 
     async def _read_time(self) -> int:
-        """Return the time, and note whether this owner has stood still for long enough to have a rival."""
+        """Return the wall-clock time in microseconds, checked against other members.
+
+        Restart ``_owned_since`` if this owner has paused for so long that a second cluster may have run
+        ticks.
+        """
         settings = self._cluster.settings
         calls, find_peers = self._services.calls, self._singleton.find_peers
         now = await self._schedules.clock.read(calls, find_peers, settings.probe_timeout)
@@ -268,16 +272,17 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         return now
 
     def _must_start(self, record: Progress, now: int) -> bool:
-        """Return whether the claimed tick still has to start here."""
+        """Return whether this member must run the tick that the schedule's record has already claimed."""
         if record.unfinished:
             return record.claim != self._job.finished
         is_mine = self._unstarted is not None and self._unstarted.claim == record.claim
         return is_mine and record.tick > now - self._max_lateness
 
     def _find_start(self, record: Progress, now: int) -> int:
-        """Return the instant after which ticks are due: the record's position, unless that is in the future.
+        """Return the time after which to look for due ticks: normally the record's position.
 
-        Then a wrong clock has written it, or this one was set back. The spans say which ticks are left.
+        If that is in the future, a wrong clock has written it, or this clock was set back. The result is then
+        the time at which this was noticed, and the record's spans say which ticks have never started.
         """
         if (lead := record.position - now) <= CLOCK_TOLERANCE:
             self._behind_since = None
@@ -328,10 +333,10 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             self._show_problem("hang", None)
 
     async def _defer_to_owner(self, record: Progress) -> bool:
-        """Return whether the name belongs to another member, and then have the views prefer the others.
+        """Return whether to leave the schedule to another member, which runs the job named in the record.
 
-        That member has the job of the record, and either this one has another job, or it still runs the
-        record's rule, as when the two differ in ``role`` and each takes itself for the owner.
+        This member defers if it has a different job, and then also declines to own the schedule. It also
+        defers while the other member runs the recorded rule as an owner, as when the two differ in ``role``.
         """
         if not record.job or (record.job, record.rule) == (self._job.name, self._ticks.rule):
             return False
@@ -349,7 +354,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     # every member
 
     async def _watch(self) -> None:
-        """Follow the record, also while another member owns the schedule."""
+        """On every member: track the schedule's record, and report conflicts and unstarted ticks."""
         while not self._services.closed:
             # a damaged record, a limit or a failing `where`: the singleton meets these too, and reports them
             with suppress(Exception):
@@ -363,7 +368,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             await asyncio.sleep(LONGEST_SLEEP)
 
     async def _carry_over(self) -> None:
-        """Remember the record, and bring it along when this member has entered another cluster."""
+        """Remember the schedule's record, and merge it into the new one after a move to another cluster."""
         while True:
             cluster_id, (value, record) = self._cluster.view.cluster_id, self._read()
             if self._known is not None and self._known[0] != cluster_id:
@@ -375,7 +380,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             return
 
     async def _compare(self, record: Progress) -> None:
-        """Warn when the owner has another job or rule. A record may also be left from an earlier release."""
+        """Ask the owner and warn if it has another job or rule. The record alone may be out of date."""
         if record.version < VERSION or (record.job, record.rule) == (self._job.name, self._ticks.rule):
             self._show_problem("conflict", None)
             self._compared = self._reported = None
@@ -399,7 +404,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         self._show_problem("conflict", f"members differ in the schedule {self._name!r}: {reason}")
 
     def _report_unstarted(self, record: Progress | None = None) -> None:
-        """Count the claim of an earlier lease as missed, unless the record shows that its tick goes on."""
+        """Report a tick that was claimed here but never started as missed, unless it can still run."""
         mine, self._claimed = self._unstarted, None
         if mine is None or mine.unfinished:
             return
@@ -412,7 +417,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         return value, None if value is None else Progress.decode(value.data)
 
     async def _store(self, value: Value | None, record: Progress, missed: list[Missed] | None = None) -> bool:
-        """Replace the record. The member whose write gives up ticks reports them."""
+        """Write the schedule's record by compare-and-set. On success, report ``missed`` and return True."""
         try:
             if await self._services.compare_and_set(self._key, value, record.encode()) is None:
                 return False
@@ -457,7 +462,7 @@ class _Schedules:
             del self._blocks[block._name]
 
     def find(self, name: str) -> schedule | None:
-        """Return the block of this name that was entered last."""
+        """Return the most recently entered context of the schedule with this name, if any."""
         return self._blocks.get(name, [None])[-1]
 
     def _answer(self, names: list[str] | None) -> Answer:

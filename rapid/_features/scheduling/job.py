@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 Job = Callable[[datetime, FencingToken], Awaitable[object]]
 
 NAME_LIMIT = 100
-"""The most characters of a name."""
+"""The maximum number of characters in the name of a schedule or a job."""
 
 
 class ScheduledJob:
@@ -43,14 +43,14 @@ class ScheduledJob:
         self._zone = zone
         self._timeout = timeout
         self.name = _qualify(_unwrap(job)[0])[-NAME_LIMIT:]
-        """Tells this job from others, alike in every process."""
+        """The job's module and qualified name, which identify it across processes."""
         self.running: int | None = None
-        """The tick whose job runs."""
+        """The tick whose job is running, in microseconds since the Unix epoch; None if there is none."""
         self.hung = False
         self.started: str | None = None
-        """The last claim whose job has started here."""
+        """The random id of the last claim of a tick whose job has started on this member."""
         self.finished: str | None = None
-        """The last claim whose job has ended here."""
+        """The random id of the last claim of a tick whose job has finished or failed on this member."""
         self._started_at = 0.0
         self._is_cut = self._is_timed_out = False
 
@@ -61,7 +61,7 @@ class ScheduledJob:
     async def run(
         self, tick: int, claim: str, token: FencingToken, watch: Callable[[], Awaitable[None]], pause: float
     ) -> None:
-        """Run a tick, and call ``watch`` after each ``pause`` until it has ended.
+        """Run the job for one tick, and call ``watch`` every ``pause`` seconds until it has ended.
 
         The job has a task of its own, so that no cancellation within it looks like the end of the lease.
         """
@@ -164,7 +164,7 @@ def _unwrap(job: Any) -> tuple[Any, ...]:
 
 
 def _qualify(function: Any) -> str:
-    """Return the module and the qualified name of a function. A method counts for its object's class."""
+    """Return a function's module and qualified name. A bound method is named after its object's class."""
     named, method = function, ""
     if inspect.ismethod(function):
         named, method = function.__self__, f".{getattr(function, '__name__', '')}"

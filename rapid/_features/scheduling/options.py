@@ -61,7 +61,7 @@ def create_ticks(
 
 
 def warn_of_flags(name: str, **durations: object) -> None:
-    """Warn of each truth value that is given as a duration. Python takes True for 1 and False for 0."""
+    """Warn about each bool that is passed as a duration, since Python treats it as 1 or 0 seconds."""
     for field, value in durations.items():
         if isinstance(value, bool):
             _warn(name, f"{field}={value} means {value:d} s", f"give {field} a duration, such as '5m'")

@@ -14,7 +14,7 @@ class ScheduleSingleton(singleton):
     """A singleton that also tells its schedule about the other candidates, and can decline the work."""
 
     def find_peers(self) -> list[Endpoint]:
-        """Return the other members that have entered the block."""
+        """Return the other members that have entered this schedule."""
         me = self._services.endpoint
         members = self._cluster.view.offering("singleton", self._job.name).members
         return [member.endpoint for member in members if member.endpoint != me]
@@ -32,5 +32,5 @@ class ScheduleSingleton(singleton):
         self._require_entered().state.job_hangs = hung
 
     def decline(self) -> None:
-        """Have the views prefer the other members."""
+        """Decline to own the schedule, so that it moves to another member if there is one."""
         self._require_entered().state.decline(self._job.name)

@@ -1,4 +1,4 @@
-"""PyTorch's ``RendezvousHandler`` on top of the rounds: stores, exceptions and the member's address."""
+"""Implements PyTorch's ``RendezvousHandler`` with :class:`Rounds`, and sets up the member and the stores."""
 
 import logging
 import socket
@@ -24,7 +24,7 @@ Result = TypeVar("Result")
 
 
 class NotNeededError(api.RendezvousGracefulExitError, api.RendezvousClosedError):  # type: ignore[misc]  # as below
-    """The job has finished while this node stood by."""
+    """The job has finished while this node was waiting as a spare, or for its first group."""
 
 
 class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent when types are checked
@@ -125,7 +125,7 @@ def _call_on_thread(call: Callable[[Any], Result], argument: object) -> Future[R
 
 
 async def _bind(options: Options, local: str | None) -> Rounds:
-    """Create the member on a free endpoint of this machine, else on the first one's port, else on any."""
+    """Create and bind the member: at a free local seed address, else the first seed's port, else any port."""
     first, given = options.seeds[0], options.member
     wildcard, own = "::" if ":" in first.host else "0.0.0.0", rapid.Endpoint(local, 0) if local else "auto"
     # a machine may resolve its own name to a loopback address, so only an address says where to listen

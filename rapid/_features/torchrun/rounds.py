@@ -21,11 +21,11 @@ from rapid._features.torchrun.options import Options
 
 POLL = 0.05
 LEASE_MARGIN = 1.2
-"""Leases between a removal and the next round: for clocks that drift, and for torchrun's polling."""
+"""Lease durations to wait between a node's failure and the next group: for drift and torchrun's polling."""
 JOB, TERMS, SINCE = "torchrun.job", "torchrun.terms", "torchrun.since"
 TICKET, PORT, ROUND = "torchrun.ticket", "torchrun.port", "torchrun.round"
 FINISHED, ABORTED = "torchrun.finished", "torchrun.aborted"
-"""The keys that close a job. Only an abort stops the workers of the other nodes."""
+"""The metadata keys that end a job. Only an abort stops the workers of the other nodes."""
 logger = logging.getLogger("rapid")
 
 
@@ -34,7 +34,7 @@ class ClosedError(Exception):
 
 
 class Group(NamedTuple):
-    """A complete round: its name, its nodes by rank, this node's rank, and the store of rank 0."""
+    """The result of a rendezvous: its name, its nodes by rank, this node's rank, and rank 0's store."""
 
     name: str
     nodes: list[str]
@@ -43,7 +43,7 @@ class Group(NamedTuple):
 
 
 class Rounds:
-    """One node's part in the rendezvous. The coroutines run on one event loop; any thread may count."""
+    """One node's part in the rendezvous. Its coroutines share one loop; ``count_*`` are thread-safe."""
 
     def __init__(self, cluster: rapid.Cluster, options: Options) -> None:
         self.cluster, self._options, self._now = cluster, options, asyncio.get_running_loop().time
@@ -57,10 +57,11 @@ class Rounds:
         self._lease = ExitStack()
 
     async def join(self, open_store: Callable[[], int], meet: Callable[[Group], Any]) -> tuple[Group, Any]:
-        """Return the next group and its meeting's result. Raises ClosedError, TimeoutError or RapidError.
+        """Wait for the next group of nodes, and return it with the result of ``meet``.
 
-        ``open_store`` returns the port of a new store. ``meet`` returns a future that is done when all have
-        reached the store of rank 0: torchrun would die of a node that fails before that.
+        ``open_store`` returns the port of a new store. ``meet`` returns a future that is done when all nodes
+        have reached the store of rank 0: torchrun would crash if a node failed before that. Raises
+        ClosedError, TimeoutError or RapidError.
         """
         self._group, deadline = None, self._now() + self.cluster.settings.join_timeout
         await self._start()
@@ -87,7 +88,7 @@ class Rounds:
         return 0 if self.is_closed else max(0, min(len(self._nodes), self._options.max_nodes) - size)
 
     def describe(self) -> str:
-        """Return what this node waits for."""
+        """Return a message that says why this node is still waiting for a group."""
         nodes, lease = [str(node.endpoint) for node in self._nodes.values()], self.cluster.settings.lease
         if reason := self.cluster.status.reason:
             return reason
@@ -170,13 +171,16 @@ class Rounds:
         raise ClosedError
 
     def _require_same_terms(self) -> None:
-        """Refuse to differ from the oldest node: no round would complete, and voters ignore other leases."""
+        """Raise SettingsError if ``--nnodes`` or the lease duration differs from that of the oldest node.
+
+        No round would complete otherwise, and voters ignore other lease durations.
+        """
         oldest, ours = next(iter(self._nodes.values()), None), self._options.terms
         if oldest is not None and (theirs := oldest.metadata[TERMS]) != ours:
             raise rapid.SettingsError("torchrun", f"this node has {ours}, but {oldest.endpoint} has {theirs}")
 
     def _is_spare(self) -> bool:
-        """Return whether as many other nodes as a group may have propose one round."""
+        """Return whether ``max_nodes`` other nodes propose the same group, so this node is not needed."""
         others = [node for node in self._nodes.values() if node.endpoint != self.cluster.endpoint]
         sizes = Counter(node.metadata[ROUND] for node in others if node.metadata[ROUND])
         return self._options.max_nodes in sizes.values()

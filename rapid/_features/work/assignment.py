@@ -1,4 +1,4 @@
-"""Which member owns each item of a block: a function of the view alone."""
+"""Computes the owner of each item of a context. The result depends only on the view."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from rapid.views.view import View
 Table = Mapping[Key, Endpoint | None]
 """The owner of each item; None for an item without one."""
 Choose = Callable[[View, Sequence[Key]], Table[Key]]
-"""Assigns items to the members of a view that holds only the eligible ones."""
+"""A function that assigns the items, given a view that contains only the eligible members."""
 
 
 def item_id(item: RingKey) -> bytes:
-    """Return the bytes that name an item on the wire. Unlike on a ring, 7 and "7" differ."""
+    """Return the bytes that identify an item on the wire. Unlike on a hash ring, 7 and "7" differ."""
     if isinstance(item, tuple):
         return b"t" + encode_key(tuple(map(item_id, item)))
     return (b"s" if isinstance(item, str) else b"b" if isinstance(item, bytes) else b"i") + encode_key(item)
 
 
 def item_hash(item: RingKey) -> int:
-    """Return the number by which an offer declines an item."""
+    """Return the 32-bit hash under which an offer lists an item that its member declines to own."""
     return xxh32_intdigest(item_id(item))
 
 
@@ -40,25 +40,26 @@ def sort_items(items: Sequence[Key]) -> tuple[Key, ...]:
 
 
 def fingerprint(key: RingKey) -> str:
-    """Return a short hash by which members compare their lists of items."""
+    """Return a short hash of a context's name or list of items, which is equal on all members."""
     return xxh3_64_hexdigest(item_id(key))[:12]
 
 
 def find_offers(view: View, endpoint: Endpoint, kind: str, name: str) -> list[Offer]:
-    """Return a member's offers for a block. Unnamed blocks of one member give several."""
+    """Return a member's offers for a context. There are several if it has entered several unnamed ones."""
     return select_offers(view.offers.get(endpoint, ()), kind, name)
 
 
 class Assignment(Generic[Key]):
-    """Computes the table of a view, and keeps the newest one. Thread-safe.
+    """Computes the owner of each item in a view, and caches the newest result. Thread-safe.
 
     Args:
-        kind: The kind of the block.
-        name: The name of the block.
+        kind: The kind of the context.
+        name: The name of the context.
         items: All items, in the order of :func:`sort_items`.
         choose: Assigns the items.
-        rule: As in :class:`Offer`. A member whose rule does not prevail in a view knows no owners.
-        offered: Whether only members that offer the block are eligible.
+        rule: How this member computes owners, as in :class:`Offer`. If no eligible member has the same rule,
+            no item has an owner.
+        offered: Whether only members that offer the context are eligible.
     """
 
     def __init__(
@@ -105,7 +106,7 @@ class Assignment(Generic[Key]):
         return self._avoid(decliners, eligible, table) if decliners else table
 
     def _avoid(self, decliners: dict[int, list[Member]], view: View, table: Table[Key]) -> Table[Key]:
-        """Move each item away from the members that decline it, unless all of them do."""
+        """Reassign each item whose owner declines it, unless all members decline it."""
         moved = dict(table)
         for item, owner in table.items():
             avoided = decliners.get(item_hash(item), ())
@@ -116,7 +117,7 @@ class Assignment(Generic[Key]):
 
 
 class ByRing(Generic[Key]):
-    """Assigns each item to its owner on a ring or, with ``even``, to the first owner that has room."""
+    """Assigns each item to its owner on a hash ring. With ``even``, skips owners that have their share."""
 
     def __init__(self, ring: Callable[[View], HashRing], *, even: bool) -> None:
         self._ring = ring
@@ -125,12 +126,12 @@ class ByRing(Generic[Key]):
         self._identity: str | None = None
 
     def fix_identity(self, *samples: View) -> str | None:
-        """Return the ``identity`` of the ring, which the block announces and which may then not change.
+        """Record and return the hash ring's ``identity``, which the offer announces and which may not change.
 
-        It is that of the first sample for which the function returns a ring.
+        The identity comes from the first sample view for which the application's function returns a ring.
         """
         for view in samples:
-            with suppress(Exception):  # a function that fails for a real view ends the block then
+            with suppress(Exception):  # a function that fails for a real view ends the context then
                 self._identity = self._ring(view).identity
                 break
         return self._identity

@@ -1,4 +1,4 @@
-"""What :class:`rapid.shards` and :class:`rapid.singleton` share: entering, looking up and calling."""
+"""The base class of :class:`rapid.shards` and :class:`rapid.singleton`: entry, owner look-up and calls."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 def read_lease(cluster: Cluster) -> float:
-    """Return a member's ``settings.lease``; raise SettingsError for anything that cannot run a block."""
+    """Return a member's lease duration; raise SettingsError for a member that cannot run exclusive work."""
     if type(cluster).__module__.startswith("rapid.simulation"):
         raise SettingsError(
             "cluster",
@@ -40,7 +40,7 @@ def read_lease(cluster: Cluster) -> float:
 
 
 class Block(Generic[Key]):
-    """An asynchronous block that runs a job on the items that the views give to this member."""
+    """An async context manager that runs a job on the items that the views assign to this member."""
 
     def __init__(self, cluster: Cluster, job: Job[Key], assignment: Assignment[Key] | Place[Key]) -> None:
         self._cluster = cluster
@@ -72,13 +72,16 @@ class Block(Generic[Key]):
         await self._supervisor.exit(error)
 
     async def _wait_for_abandoned(self) -> None:
-        """Give earlier blocks of this name, whose exit was cancelled, up to one lease to end their work."""
+        """Wait for earlier contexts of this name whose exit was cancelled, and whose work still cleans up.
+
+        The wait lasts at most one lease duration.
+        """
         earlier = self._services.lease.find_blocks(self._job.kind, self._job.name)
         if ends := [one.ended for one in earlier if isinstance(one, Supervisor) and one.is_abandoned]:
             await asyncio.wait(map(asyncio.wrap_future, ends), timeout=self._services.settings.lease)
 
     def _prepare(self, view: View) -> None:
-        """Do what has to precede the offer, in the member's newest view."""
+        """Let a subclass prepare for entry, before the offer is created. ``view`` is the newest view."""
 
     def _create_offer(self, services: Services) -> Offer | None:
         job, assignment = self._job, self._assignment

@@ -1,4 +1,4 @@
-"""Calls to the owner of an item: their format, and the caller, which follows moves."""
+"""Calls to the owner of an item: their wire format, and the caller, which retries if the item moves."""
 
 from __future__ import annotations
 
@@ -20,34 +20,34 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, Member
 
 SIZE_LIMIT = 64 * 1024 * 1024
-"""The most bytes of a request, a response or a saved state."""
+"""The maximum size in bytes of a request, a response or a saved state."""
 COPY_STEP = 1024 * 1024
 """The bytes of a large payload that are copied at a time."""
 HOLD = 1.0
-"""The most seconds for which an owner holds a request before it answers that the item is not ready."""
+"""The maximum time in seconds for which an owner delays a request for an item that is not ready."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.01, 0.2
-"""Seconds between two attempts while no view changes."""
+"""The first and the longest pause in seconds between two attempts while the view stays the same."""
 LAST_CHANCE = 0.05
-"""Seconds before its timeout at which a call is not sent again: its outcome would be unknown."""
+"""With fewer seconds than this until its timeout, a call is not retried: its outcome would be unknown."""
 
 RESULT, RAISED, NOT_READY = b"\0", b"\1", b"\2"
 """The first byte of a response."""
 
 _REQUEST = struct.Struct(">QfI")
-"""A version, the seconds to hold the request, and the length of the item's name."""
+"""A request's header: ``Request.version``, ``Request.hold``, and the length of the item's name."""
 _NESTED, _DRAINS = 1 << 63, 1 << 62
-"""Flags in the version of a nested call. An owner of 0.2.0 merely takes them for a newer view."""
+"""Flags in the version of a call made by a handler or ``drain``. 0.2.0 reads them as a newer version."""
 
 
 class Request(NamedTuple):
-    """A call to one item."""
+    """A request for the handler of one item."""
 
     name: bytes
     payload: bytes
     version: int
-    """The caller's version or, in a nested call, that of its origin."""
+    """The caller's view version or, in a nested call, the version in which the chain of calls began."""
     hold: float
-    """Seconds for which the owner may hold the request while the item is not ready."""
+    """Seconds for which the owner may delay the request while the item is not ready."""
     origin: Origin | None
 
     def encode(self) -> bytes:
@@ -65,11 +65,11 @@ class Request(NamedTuple):
 
 
 class UnknownItem(NotExecuted, PlacementError):
-    """The placing function of a block does not return the item of a call."""
+    """A call names a shard that the context's placement function does not return."""
 
 
 def call_service(kind: str, name: str) -> str:
-    """Return the name of the service that takes the calls of a block."""
+    """Return the name of the service that receives the calls to a context's items."""
     return f"call:{kind}:{fingerprint(name)}"
 
 
@@ -81,7 +81,7 @@ async def call_owner(
     payload: bytes,
     seconds: float,
 ) -> bytes:
-    """Send a request to the owner of an item, and again only while it has certainly not run."""
+    """Call the owner of an item and return the response. Retry only if the handler has certainly not run."""
     services, name, nesting = block.services, item_id(item), find_origin.get()
     deadline, pause, left = clock() + seconds, FIRST_PAUSE, seconds
     while True:
@@ -89,7 +89,7 @@ async def call_owner(
         assert view is not None, "a block is entered after the start"
         if item in block.removed and block.view is not None and block.view.version >= view.version:
             raise UnknownItem(f"{item!r} is no longer a shard of {block.job}, so the call was not executed")
-        # a move may come to wait for a nested call, which then has to go to the former owner
+        # a hand-off may begin to wait for this nested call, which must then go to the former owner
         hold = min(HOLD if nesting is None else pause, left / 2)
         request = Request(name, payload, view.version, hold, origin)
         outcome: bytes | str = ""
@@ -113,7 +113,7 @@ async def call_owner(
 async def _send(
     block: BlockState[Key], service: str, to: Endpoint, item: Key, request: Request, deadline: float
 ) -> bytes | str:
-    """Return the handler's response, or the reason why it has not run."""
+    """Send one request, and return the handler's response, or as a str the reason why it has not run."""
     timeout = None if deadline == inf else deadline - clock()
     try:
         response = await block.services.calls.request_uncopied(to, service, request.encode(), timeout)
@@ -129,11 +129,11 @@ async def _send(
 
 
 def _find_former_owners(block: BlockState[Key], item: Key, owner: Member | None) -> list[Endpoint]:
-    """Return the members that may still drain an item."""
+    """Return the former owners of an item, which may still be draining it and serve nested calls."""
     view, job = block.services.view, block.job
     assert view is not None, "a block is entered after the start"
     known = [table.get(item) for table in (block.table, *block.earlier_tables)]
-    # a block that was entered during the move has no earlier table
+    # a context that was entered during the move has no earlier table
     ending = [
         at for at in view.offers if any(not one.active for one in find_offers(view, at, job.kind, job.name))
     ]
@@ -142,7 +142,7 @@ def _find_former_owners(block: BlockState[Key], item: Key, owner: Member | None)
 
 
 def _explain(block: BlockState[Key], item: Key, reason: str) -> NotExecuted:
-    """Return the error of a call that has never run. Without a reason, the item had no owner."""
+    """Return the error for a call that was never executed. An empty ``reason`` means there was no owner."""
     view, message = block.services.view, f"the call to {item!r} of {block.job} was not executed"
     assert view is not None, "a block is entered after the start"
     if not reason and block.table and item not in block.table:

@@ -16,28 +16,28 @@ from weakref import ref
 
 
 def _get_handlers(task: Any) -> list[tuple[ref[Any], ref[BaseException]]]:
-    """Return the greenlets of a task that have caught a cancellation, each with that exception."""
+    """Return weak references to a task's greenlets that have caught a cancellation, and to the errors."""
     handlers: list[Any] = getattr(task, "_rapid_handlers", [])
-    with suppress(AttributeError):  # such a task cannot be tapped either, which has its warning
+    with suppress(AttributeError):  # steps.tap() fails for such a task too, and logs a warning
         task._rapid_handlers = handlers
     return handlers
 
 
 def run_step(task: asyncio.Task[Any], step: Callable[..., object], *args: Any) -> None:
-    """Run a step of a cancelled task, and note the greenlets that handle the cancellation."""
+    """Run a step of a cancelled task, and record the greenlets that catch the cancellation."""
     if (settrace := getattr(sys.modules.get("greenlet"), "settrace", None)) is None:
         step(*args)
         return
     interrupted, handlers = None, _get_handlers(task)
 
     def trace(event: str, greenlets: Any) -> None:
-        """Look at a switch. This runs in its target, and so sees the exception that the target handles."""
+        """Record a greenlet switch. This runs in the target greenlet, so it sees the target's exception."""
         nonlocal interrupted
         if event in ("switch", "throw"):
             (origin, target), error = greenlets, sys.exception()
             if origin is interrupted and isinstance(error, asyncio.CancelledError):
                 handlers.append((ref(origin), ref(error)))
-            elif error is None:  # it may have kept the exception
+            elif error is None:  # the handler has ended, even if the exception is still alive
                 handlers[:] = [one for one in handlers if one[0]() not in (target, None)]
             interrupted = target if event == "throw" else None
         if previous is not None:

@@ -1,7 +1,18 @@
-"""Keeps work from going on without its lease: the functions of shards and singletons, and locks' bodies.
+"""Stops the tasks of shards, singletons and lock bodies when their lease expires.
 
-The rule is that **without the lease, a task of the work may only clean up**. A timer cannot enforce it: a
-process that was stopped continues where it was, before any timer. So the lease is checked before each step.
+A new owner starts as soon as the old lease has expired, so the old owner must have stopped by then. The
+obvious design is a timer that cancels the task shortly before. It fails in three ways:
+
+- A suspended process, or a blocked event loop, resumes with the steps that were ready, before any timer.
+- Application code may swallow the cancellation and continue, as a retry loop does.
+- The application's function starts other tasks, which its cancellation reaches late or never.
+
+The rule is therefore that **without the lease, a task of the work may only clean up**. :mod:`.steps` calls
+the guard before and after each step of each task. The guard checks the lease, and pauses or cancels a task
+that is not cleaning up. Refusing every step would be simpler, but then no ``finally`` clause could roll back
+a transaction. A guard cannot interrupt a running step; it reports such an overrun afterwards.
+
+docs/internals/work-details.md#cancelled-code describes the behaviour that applications see.
 """
 
 from __future__ import annotations
@@ -19,44 +30,45 @@ from rapid._features.work.watch import Owner, Watch
 from rapid._member.runtime.services.lease import Lease
 
 UNWINDING_TURNS = 32
-"""Turns of the event loop that cancelled work gets beyond its deadline. Each task group needs three."""
+"""Event loop iterations that cancelled work gets after its deadline. Each task group needs three."""
 REPEATED_AT_ONCE = 3
+"""How many swallowed cancellations of a task are repeated without a pause."""
 SHORTEST_PAUSE = 0.01
 LONGEST_PAUSE = 1.0
-"""Seconds between the further cancellations of a task that swallows them all. Each gives it a step."""
+"""The pause before each further cancellation doubles up to this many seconds. Each lets a step run."""
 
 
 class Guard:
-    """Watches the functions that run under one lease, and all tasks that they start.
+    """Enforces one lease on the application's functions, and on all tasks that they start.
 
-    The *work* is the functions, and those of the tasks that the work cancels. Once the lease is over, work
-    that is not cleaning up is cancelled before each step, and again whenever it swallows that. Other tasks
-    are held, for one lease at most, because the cancellation may be on its way to them. When the work has
-    ended, or the owner's patience has, the guard closes. It reports the remaining tasks as *strays*, and
-    leaves them and all later ones to :class:`Leftovers`.
+    The *work* consists of the functions, and of each task that the work cancels. Once the lease has expired,
+    work that is not cleaning up is cancelled before each step, and again whenever it swallows the
+    cancellation. Other tasks are paused, for at most one lease duration, because a cancellation may still
+    reach them. The guard closes when the work has ended, or when the owner stops waiting for it. It then
+    reports the remaining tasks as *strays*, and passes them and all later tasks to :class:`Leftovers`.
 
     Args:
-        lease: The lease. A renewal does not revive a guard that has seen its end.
-        owner: Takes the reports.
+        lease: The lease. Once the guard has seen it expire, a renewal does not resume the work.
+        owner: The term or lock body, which supplies the time limits and receives the reports.
         cancel_tasks: Whether to cancel strays.
-        is_lock: Whether the function is the body of a lock. It borrows a task, such as that of a request,
-            whose connection may then inherit the context. So a later task is the work's only if the lock was
-            lost, and a timer of the body has created the task.
+        is_lock: Whether the function is the body of a lock. The body runs in its caller's task, such as a
+            server's task for a request, whose connection may inherit the context variables. So a later task
+            belongs to the work only if the lock was lost, and a timer of the body has created the task.
 
     Raises:
         StateError: The running event loop cannot be guarded.
     """
 
-    # in the class, because each lock makes a guard
+    # class-level defaults keep the constructor cheap: each lock acquisition creates a guard
     is_over = False
-    """Whether the rule is in force."""
+    """Whether the guard's tasks may only clean up, normally because the lease has expired."""
     is_replaced = False
-    """Whether the work starts anew under another guard, so that no renewal counts for this one."""
+    """Whether the work restarts under a new guard, so that lease renewals no longer count for this one."""
     spares = True
-    """Whether the end soon stops waiting for a task that has swallowed the work's cancellation."""
+    """Whether to stop waiting early for a background task that has swallowed the work's cancellation."""
     is_closed = is_gone = is_cancelling = False
     _is_ending = False
-    """Whether the last function has ended."""
+    """Whether all of the application's functions have ended, so that only their background tasks remain."""
     _is_stopped = _insists = _has_overrun = _is_settling = _has_held_enough = _has_taps = False
     _has_lapsed = False
     _deadline: asyncio.TimerHandle | None = None
@@ -93,7 +105,7 @@ class Guard:
     # for the owner
 
     def enter(self, task: Task) -> Watch:
-        """Guard the present task as a function, until :meth:`leave`."""
+        """Start guarding the current task, which runs a function of the application, until :meth:`leave`."""
         watch = self._work[task] = Watch(task)
         watch.is_function, watch.handled_before = True, sys.exception()
         found = guards.get()
@@ -109,9 +121,10 @@ class Guard:
             self._settle_soon()
 
     def stop(self, *, insists: bool = False) -> None:
-        """Take note that the functions are about to be cancelled. They have until the end of the lease.
+        """Record that the owner is about to cancel the functions, which must end before the lease expires.
 
-        With ``insists``, a renewal gives more time to a clean-up, but not to a swallowed cancellation.
+        With ``insists``, a renewal extends the time for a clean-up, but a task that has swallowed the
+        cancellation is still cancelled again at the original deadline.
         """
         self._is_stopped = True
         self._insists |= insists
@@ -126,11 +139,11 @@ class Guard:
         return [task for task in self._work if not task.done()]
 
     def list_clean_ups(self) -> list[Task]:
-        """Return the tasks that are handling their cancellation, except those that a clean-up has created."""
+        """Return the tasks that are handling a cancellation, except tasks created by clean-up code."""
         return [task for task, watch in self._work.items() if watch.is_cleaning_up and not watch.is_clean_up]
 
     def expect_end(self, task: Task) -> asyncio.Future[None]:
-        """Return a future that is done when a task of the work is, or when the guard gives up on the task."""
+        """Return a future that resolves when a task ends, or when the guard stops waiting for the task."""
         if (ended := self._waits.get(task)) is None:
             ended = self._loop.create_future()
             if self.is_closed:
@@ -144,18 +157,21 @@ class Guard:
         return ended
 
     def expect_work(self) -> list[asyncio.Future[None]]:
-        """Return the result of :meth:`expect_end` for each task of the work."""
+        """Return a future for the end of each task that the owner must wait for; see :meth:`expect_end`."""
         return [self.expect_end(task) for task in self.list_work()]
 
     def end_tasks(self) -> list[asyncio.Future[None]]:
-        """Cancel the tasks that must end with the functions, which have ended. Then :meth:`expect_work`."""
+        """Cancel the background tasks that may not outlive the functions, and return :meth:`expect_work`.
+
+        Call this after the functions have ended.
+        """
         self._is_ending = True
         if self._others:
             self._adopt_due()
         return self.expect_work() if self._work else []
 
     def close(self) -> None:
-        """Report the strays and let go of them, because the work has ended."""
+        """Stop guarding because the work has ended. Resume any remaining tasks, and report them as strays."""
         self.is_closed = self.is_over = self._is_ending = True
         self.is_gone = self._leftovers is None and not self._has_late_tasks
         for timer in filter(None, (self._deadline, self._hold_limit, self._wait_limit)):
@@ -176,7 +192,7 @@ class Guard:
                 self._owner.report_stray(task, watch.created_at)
 
     def give_up(self, waited: float) -> None:
-        """Close without the remaining work, which may still only clean up."""
+        """Stop waiting for cancelled tasks, report them, and close. Those tasks may still only clean up."""
         due = [watch for watch in self._others.values() if watch.must_end and not watch.is_clean_up]
         for watch in (*self._work.values(), *due):
             if not watch.task.done():
@@ -190,7 +206,7 @@ class Guard:
         self.close()
 
     def report_overrun(self) -> None:
-        """Report once that the work has gone on without its lease."""
+        """Report an overrun if the lease has expired, at most once for this guard."""
         if not (self._has_overrun or self._lease.valid):
             self._has_overrun = True
             self._owner.report_overrun()
@@ -204,7 +220,7 @@ class Guard:
             return False
         creator = asyncio.current_task(self._loop) if is_being_created else None
         if creator is task:
-            return True  # it has started eagerly, and its creator is about to show it
+            return True  # it has started eagerly, and create_task() is about to register it
         parent = None if creator is None else self._work.get(creator) or self._others.get(creator)
         if parent is None and self._is_ending:
             if self._is_late(context):
@@ -265,7 +281,7 @@ class Guard:
             del (self._work if task in self._work else self._others)[task]
             steps.untap(task, self)
             if self.is_over and watch.has_heard and not (was_told or task.cancelled()):
-                self.report_overrun()  # it has finished its job instead of the cancellation
+                self.report_overrun()  # it has ignored the cancellation and finished its job
             if self._is_ending and not self._work:
                 self._adopt_due()  # now, or a task that starts its successor would never end
         elif watch.has_heard:
@@ -282,7 +298,7 @@ class Guard:
             self.report_overrun()
 
     def review_first_step(self) -> None:
-        """Do the same after the step that has called :meth:`enter`, which has not passed the guard."""
+        """Check for an overrun after the step that called :meth:`enter`, which :meth:`review` did not see."""
         if self._work and not (self.is_over or self._lease.valid):
             self._lapse()
             self.report_overrun()
@@ -315,6 +331,7 @@ class Guard:
         steps.tap(task, self)
 
     def _adopt(self, watch: Watch) -> None:
+        """Count a background task as cancelled work, which the owner waits for, and resume it if paused."""
         self._work[watch.task] = self._others.pop(watch.task)
         watch.is_cancelled = True
         self._release(watch)
@@ -329,6 +346,7 @@ class Guard:
                     watch.is_ahead = True
 
     def _is_due(self, watch: Watch) -> bool:
+        """Return whether the guard itself must now cancel a background task."""
         if watch.task.done() or (watch.is_clean_up and self._work):
             return False
         return watch.must_end or (self.is_over and self._is_in_cancelled_group(watch))
@@ -338,7 +356,11 @@ class Guard:
         return not watch.is_clean_up and any(host in self._work for host in hosts)
 
     def _is_bypassed(self, watch: Watch) -> bool:
-        """Return whether its function was cancelled past the tap, as by a signal's ``task.cancel``."""
+        """Return whether the function that created a task was cancelled without the guard seeing the call.
+
+        That happens if the function's ``task.cancel`` was stored before :func:`.steps.tap` replaced it, as in
+        a signal handler.
+        """
         if (function := watch.function) is None or self._is_stopped or not self._lease.valid:
             return False
         return function.task in self._work and function.task.cancelling() > function.requests
@@ -350,7 +372,7 @@ class Guard:
         return not self.marks_timers or self._is_stopped or self._has_lapsed
 
     def _is_late(self, context: Context) -> bool:
-        """Return whether a task that is created in a context after the functions have ended is the work's."""
+        """Return whether a task created after the functions have ended is attributed to the work."""
         return self._has_late_tasks and (not self.marks_timers or self in context.get(steps.timers, ()))
 
     def _get_leftovers(self) -> Leftovers:
@@ -364,7 +386,7 @@ class Guard:
             ended.set_result(None)
 
     def _spare(self, watch: Watch) -> None:
-        """Stop waiting for a task that has swallowed a cancellation, and need not end with the work."""
+        """Stop waiting for a background task that has swallowed a cancellation, and report the task."""
         if self.spares and watch.task in self._work and not (watch.is_cancelled or self.is_over):
             del self._work[watch.task]
             steps.untap(watch.task, self)
@@ -394,7 +416,10 @@ class Guard:
             self._check_overrun(UNWINDING_TURNS)
 
     def _check_overrun(self, turns: int) -> None:
-        """Report the remaining work, but not at once: a busy or stopped loop has given it no time to end."""
+        """Report an overrun if work remains after ``turns`` more iterations of the event loop.
+
+        A busy or suspended event loop may not have given the work any time to end.
+        """
         if turns and not self.is_closed:
             self._loop.call_soon(self._check_overrun, turns - 1)
         elif self._work:
@@ -427,6 +452,7 @@ class Guard:
             self._loop.call_soon(self._settle)
 
     def _settle(self) -> None:
+        """Cancel the background tasks that must end, and close the guard if no work remains."""
         self._is_settling = False
         self._is_ending = not any(watch.is_function for watch in self._work.values())
         self._adopt_due()
@@ -447,7 +473,7 @@ class Guard:
 def create_guarded_task(
     coroutine: Coroutine[Any, Any, Result], group: asyncio.TaskGroup | None = None
 ) -> asyncio.Task[Result]:
-    """Create a task that ends with the lease of the present context, as all do under ``cancel_tasks``."""
+    """Create a task that is cancelled with the calling exclusive work, as under ``cancel_tasks=True``."""
     guard = guards.get()[-1]
     assert isinstance(guard, Guard), "the context is that of exclusive work"
     task = (group or asyncio).create_task(coroutine)

@@ -1,4 +1,4 @@
-"""The owner's side of calls: runs a block's handler under the lease of the item."""
+"""The owner's side of calls to an item: runs the application's ``handle`` under the item's lease."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
 
 ERROR_LIMIT = 1000
-"""The most characters of a handler's exception that reach the caller."""
+"""The maximum number of characters of a handler's exception that are sent to the caller."""
 
 
 class Handlers(Generic[Key]):
-    """Runs a block's handler for the items that this member serves.
+    """Answers calls to the items that this member owns, by running the application's ``handle``.
 
     Args:
-        block: The block.
+        block: The state of the context.
         reporter: Reports the handler's errors.
         terms: The terms of the owned items.
-        lost: The newest term of each lost item that has not ended, by the item's name on the wire.
+        lost: The newest unfinished term of each item that has moved away, by the item's id on the wire.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class Handlers(Generic[Key]):
         self._lost = lost
 
     def serve(self) -> Callable[[], None]:
-        """Begin to take calls, and return the function that stops that."""
+        """Start serving calls, and return a function that stops serving them."""
         job = self._block.job
         if job.handle is None:
             return lambda: None
@@ -69,7 +69,7 @@ class Handlers(Generic[Key]):
             return await self._run_handler(term, request.payload, origin)
 
     def _find_term(self, request: Request) -> Term[Key] | None:
-        """Return the term that serves a request now, if any."""
+        """Return the term (this member's ownership of the item) that can serve a request now, if any."""
         block = self._block
         item = block.owned.get(request.name)
         if item is not None and (term := self._terms.get(item)) and term.serving and block.has_lease:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class HandOff(Generic[Key]):
-    """Ends the terms of the items that a block loses by plan."""
+    """Hands off the items that a view has moved to another member: drains, saves and sends each one."""
 
     def __init__(self, block: BlockState[Key], reporter: Reporter, transfers: Transfers[Key]) -> None:
         self._block = block
@@ -28,7 +28,7 @@ class HandOff(Generic[Key]):
         self._transfers = transfers
 
     async def run(self, term: Term[Key], deadline: float) -> None:
-        """End a term whose item has moved. The last calls and ``drain`` have until the deadline."""
+        """Hand off one item. Its running calls and ``drain`` must finish by the deadline."""
         job = self._block.job
         if term.started and term.restored:
             drained = await self._finish_calls(term, deadline)
@@ -51,14 +51,14 @@ class HandOff(Generic[Key]):
         term.saved = None
 
     async def _finish_calls(self, term: Term[Key], deadline: float) -> bool:
-        """Wait for the running calls, and for the nested ones that arrive meanwhile."""
+        """Wait for an item's running calls, and new nested ones; return whether all finished in time."""
         while term.calls:
             if not await self._wait(term, tuple(term.calls), deadline):
                 return False
         return True
 
     async def _wait(self, term: Term[Key], tasks: Collection[asyncio.Task[Any]], deadline: float) -> bool:
-        """Wait for tasks while the lease lasts, and return whether they have finished by the deadline."""
+        """Wait for tasks, and return whether all finished, uncancelled, within the deadline and the lease."""
         pending = set(tasks)
         while pending:
             left = min(deadline, term.lease_end() - self._block.margin) - clock()
@@ -76,7 +76,7 @@ class HandOff(Generic[Key]):
             self._reporter.drain_failed(term.item, error)
 
     async def _save(self, term: Term[Key], save: Callable[..., Any]) -> None:
-        """Put the saved state into the term, or report why there is none."""
+        """Call the application's ``save`` and store the result in ``term.saved``, or report the failure."""
         block, loss = self._block, term.loss
         assert loss is not None, "the item was lost"
 

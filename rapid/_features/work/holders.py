@@ -1,6 +1,7 @@
-"""Asks former owners whether they still keep the items that this member waits for.
+"""Asks former owners whether they are still draining the items that this member waits to start.
 
-A settled view answers that for all members and blocks at once, but any drain anywhere delays it.
+A view that all members have released (a *settled* view) gives the same answer for all contexts, but one slow
+drain in any context delays it. This is the rule **Holders** of docs/internals/ownership.md.
 """
 
 from __future__ import annotations
@@ -19,13 +20,16 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Member
 
 AHEAD = 0.25
-"""The part of a lease by which a question precedes the time at which only its answer delays an item."""
+"""How early to ask a former owner, as a fraction of the lease duration before it would delay an item."""
 AGAIN = 0.1
-"""The part of a lease between an answer and the next question."""
+"""The pause before the same former owner is asked again, as a fraction of the lease duration."""
 
 
 class Holders:
-    """Asks the members whose hand-off times delay items of one block. ``advance`` follows each answer."""
+    """Asks former owners which items they still drain, so that this member can start the others early.
+
+    ``advance`` is called after each answer, and when a former owner may be asked again.
+    """
 
     def __init__(self, block: BlockState[Any], advance: Callable[[], None]) -> None:
         self._block = block
@@ -33,7 +37,7 @@ class Holders:
         self._asking: dict[Member, asyncio.Task[None]] = {}
 
     def ask(self, now: float) -> float:
-        """Ask the members for which it is time, and return when it is time for the next one."""
+        """Send the queries that are due to former owners, and return the time at which the next is due."""
         block, due = self._block, inf
         with block.lock:
             awaited = cast("dict[Member, float]", block.ownership.awaited(now))
@@ -45,7 +49,7 @@ class Holders:
         return due
 
     def stop(self) -> None:
-        """Cancel all questions."""
+        """Cancel all pending queries."""
         for task in self._asking.values():
             task.cancel()
 

@@ -1,4 +1,4 @@
-"""The functions and options of a block, validated once for singletons and shards."""
+"""The functions and options of shards and singletons, and their validation."""
 
 from __future__ import annotations
 
@@ -15,18 +15,21 @@ from rapid.views.hashing import Key
 from rapid.views.token import FencingToken
 
 MAX_RETRY_FACTOR = 32
-"""The pause before a retry grows to this many times the first one."""
+"""The pause before a retry grows to at most this multiple of the option ``retry``."""
 HANDOFF_TIMEOUT = 10.0
 """The default ``handoff_timeout`` in seconds, unless the lease is longer."""
 PATIENCE = 30.0
-"""Seconds for which a block waits for cancelled work, beyond the time for which it may keep an item."""
+"""A timeout: the extra seconds for which the library waits for cancelled work, before it gives up on it.
+
+They come on top of the time for which the member may keep the item or the lock.
+"""
 SUCCESSOR_GRACE = 1.0
-"""Seconds for which the last owner waits for a member that may just have entered the block."""
+"""Seconds for which an exiting owner with no successor keeps saved state, in case one is just entering."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Job(Generic[Key]):
-    """What to do with each item. :class:`rapid.shards` and :class:`rapid.singleton` describe the fields."""
+    """The application's functions and options, as passed to ``rapid.shards`` or ``rapid.singleton``."""
 
     kind: str
     name: str
@@ -48,7 +51,7 @@ class Job(Generic[Key]):
     stop_on_quorum_lost: bool = True
     grace: float = 5.0
     abandons_run: bool = False
-    """Whether the exit gives up on a ``run`` that no guard limits and no cancellation can end."""
+    """Whether the exit stops waiting for ``run`` after a timeout. True for a thread without a lease."""
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str):
@@ -99,20 +102,20 @@ class Job(Generic[Key]):
 
     @property
     def works(self) -> bool:
-        """Whether the block takes items. Otherwise it only looks up and calls their owners."""
+        """Whether this member can own items. Otherwise it only looks up and calls their owners."""
         return self.run is not None or self.handle is not None
 
     @property
     def stateful(self) -> bool:
-        """Whether the block takes calls or state."""
+        """Whether the application has passed ``handle``, ``save`` or ``restore``."""
         return any(function is not None for function in (self.handle, self.save, self.restore))
 
     @property
     def handoff(self) -> float:
-        """Seconds for which a member may keep an item that a view has moved.
+        """Seconds for which a member may keep an item after a view has moved it to another member.
 
-        The last part is not for the functions: once further views have passed, a hand-off needs that much
-        time to be left.
+        This is H in docs/internals/ownership.md. It includes a reserve of T (1 + d) that the functions cannot
+        use: if further views follow, the rule **Hand-off** needs that much time to remain.
         """
         if not self.stateful and self.drain is None:
             return 0.0
@@ -120,7 +123,7 @@ class Job(Generic[Key]):
         return round(self.handoff_timeout + saving + at_least(self.lease), 3)
 
     def wait_for_successor(self, *, others_stay: bool) -> float:
-        """Return the seconds for which saved state waits for a member to enter the block."""
+        """Return the seconds for which saved state is kept while no other member has entered the context."""
         if self.successor_timeout is not None:
             return self.successor_timeout
         return min(self.successor_grace, self.handoff_timeout) if others_stay else 0.0
@@ -130,7 +133,7 @@ class Job(Generic[Key]):
 
 
 def choose_handoff_timeout(given: Duration | None, lease: float) -> float:
-    """Return the seconds of ``handoff_timeout``. A drain has always had the rest of a long lease."""
+    """Return ``handoff_timeout`` in seconds. Its default is at least the lease duration."""
     return max(HANDOFF_TIMEOUT, lease) if given is None else to_seconds("handoff_timeout", given)
 
 

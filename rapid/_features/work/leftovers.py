@@ -1,4 +1,4 @@
-"""The tasks that have the context of exclusive work, but for which its end does not wait."""
+"""Tasks that were started by exclusive work, but that the owner does not wait for when the work ends."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from rapid._features.work.steps import Step, Task
 from rapid._features.work.watch import Owner, Watch
 
 RESTART_PAUSE = 0.01
-"""Seconds until a late task gets its cancellation. A callback that restarts it would otherwise spin."""
+"""Seconds before a late task is cancelled. Without the pause, a callback that restarts it would spin."""
 
 
 class Leftovers:
-    """Cancels some tasks before each step that is no clean-up, and lets the others go.
+    """The tasks that outlive exclusive work. Each is either left to run, or cancelled until it ends.
 
     A task is *late* if the work's timers, sockets or threads create it after the work's functions have ended.
     """
@@ -34,7 +34,7 @@ class Leftovers:
         return bool(self._ending)
 
     def let_go(self, task: Task) -> None:
-        """Leave a task alone, with all that it starts."""
+        """Stop guarding a task, and the tasks that it starts."""
         self._free.add(task)
 
     def keep_cancelling(self, watch: Watch) -> None:
@@ -42,7 +42,10 @@ class Leftovers:
         watch.task.add_done_callback(self._ending.pop)
 
     def add_late(self, task: Task, creator: Task | None, created_at: str) -> None:
-        """Cancel a late task under ``cancel_tasks``, and otherwise report it. A clean-up's task is free."""
+        """Handle a task that was created after the work ended: report it, and cancel it if ``cancel_tasks``.
+
+        A task that clean-up code has created runs freely, and is not reported.
+        """
         parent = None if creator is None else self._ending.get(creator)
         if self._guard.is_cancelling or (parent is not None and parent.steps_in_clean_up):
             self.let_go(task)
@@ -54,7 +57,7 @@ class Leftovers:
             self._owner.report_stray(task, created_at)
 
     def admit(self, task: Task, step: Step) -> bool:
-        """Return whether a step runs now. This runs in the context of the task."""
+        """Return whether a leftover task's step may run now. Called with the task's context variables."""
         if (watch := self._ending.get(task)) is None:
             steps.drop_guard(self._guard)
         elif not watch.is_cancelled:

@@ -1,4 +1,4 @@
-"""Enters an asynchronous block for a thread, on an event loop and a thread of its own."""
+"""Lets synchronous code use an async context manager, by running it on a new thread and event loop."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from rapid._features.work.origin import create_call_context
 from rapid.errors import NotExecuted, OutcomeUnknown, StateError
 
 CLOSE_TIMEOUT = 1.0
-"""Seconds that the exit waits for the loop. A function that the block has given up on keeps it open."""
+"""Seconds that the exit waits for the event loop to close. An abandoned function may keep it open."""
 
 
 class LoopBlock:
-    """An asynchronous block that lasts from :meth:`enter` to :meth:`exit`. It has no value."""
+    """Keeps an async context manager entered on its own thread, from :meth:`enter` to :meth:`exit`."""
 
     def __init__(self, block: AbstractAsyncContextManager[object]) -> None:
         self._block = block
         self._end: tuple[asyncio.AbstractEventLoop, asyncio.Event] | None = None
-        """The block's loop, and the event that ends the block."""
+        """The context's event loop, and the event that makes the context exit."""
         self._began = False
         self._entered: Future[None] = create_future()
         self._ended: Future[None] = create_future()
@@ -33,7 +33,7 @@ class LoopBlock:
         self._ended.add_done_callback(self._wake_callers)
 
     def enter(self) -> None:
-        """Enter the block; propagate its errors.
+        """Start the thread, and wait until it has entered the context; propagate any error of the entry.
 
         Raises:
             StateError: It was entered before, or no thread can be started.
@@ -53,13 +53,13 @@ class LoopBlock:
             raise
 
     def exit(self) -> BaseException | None:
-        """Leave the block, wait until it has ended, and return what it has raised. That was logged."""
+        """Exit the context, wait until it has ended, and return its exception, which is already logged."""
         self._stop()
         wait_for_all([self._ended])
         return self._ended.exception()
 
     def call(self, call: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
-        """Make a call on the block's loop, and wait for its response."""
+        """Run a call to an item's owner on the context's event loop, and wait for the response."""
         if self._end is None or self._ended.done():
             raise StateError("calls are possible only inside the context; use it in `with`")
         coroutine = call()

@@ -1,4 +1,4 @@
-"""Calls blocking functions on threads of their own, for terms, which cancel what they call."""
+"""Runs the application's blocking functions on threads, and turns a cancellation into a ``stop`` event."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from rapid.errors import LeaseLost, SettingsError
 
 
 class Stop(Event):
-    """Is set when a function has to end, and from the instant at which its lease ends.
+    """The ``stop`` event of a function on a thread. It is set on cancellation, or when the lease expires.
 
-    Once set, it stays so. A process that was stopped learns of the end of a lease by the clock, before
-    anything else of it has run.
+    Once set, it stays set. :meth:`is_set` checks the lease itself, so a thread that resumes after a
+    suspension sees the expiry before any other thread has run.
     """
 
     def __init__(self, lease: Lease | None) -> None:
@@ -51,7 +51,7 @@ def requires_arguments(function: Callable[..., object], count: int) -> bool:
 
 
 class OnThread:
-    """An async function that calls ``function`` with the same arguments and a :class:`Stop`.
+    """An async wrapper that calls ``function`` on a new thread, with a :class:`Stop` as an extra argument.
 
     It ends when ``function`` does, with its result. A cancellation sets the event, and so does the end of the
     lease. With ``stops=False`` the function does not get the event.

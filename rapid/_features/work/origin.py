@@ -13,20 +13,20 @@ from typing import NamedTuple
 
 
 class Origin(NamedTuple):
-    """The beginning of a chain of calls."""
+    """Where a chain of nested calls began. A call is *nested* if a handler or a hand-off waits for it."""
 
     version: int
-    """The view in which the first handler of the chain started."""
+    """The version of the view in which the first handler of the chain started."""
     drains: bool = False
     """Whether the drain of an item waits for the chain. Only such a chain is served during a drain."""
 
 
 find_origin: ContextVar[Callable[[], Origin | None] | None] = ContextVar("rapid.origin", default=None)
-"""Returns the origin of a call that the present task makes; None when no move can wait for that call."""
+"""A function that returns the origin of the current task's calls, or None if no hand-off waits for them."""
 
 
 def create_call_context() -> Context:
-    """Return a context for a call on another event loop: with the caller's origin, and without its lease."""
+    """Return context variables for a call on another event loop: only the caller's :class:`Origin`."""
     context = Context()
     context.run(find_origin.set, find_origin.get())
     return context

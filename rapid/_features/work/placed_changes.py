@@ -1,4 +1,4 @@
-"""Changes whose views are held back until it is known which member has which item."""
+"""Delays each view change until the application's placement function has assigned the shards for it."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
     from rapid._features.work.reporter import Reporter
 
 BUFFER = 1024
-"""The most views that wait for their placement: as many as :class:`rapid.Changes` keeps."""
+"""The maximum number of views that wait for their placement; :class:`rapid.Changes` buffers as many."""
 
 Place = Callable[[View], Awaitable[Mapping[Key, str | Endpoint | None]]]
 """Takes a view and returns the owner of each shard, waiting until the placement is known."""
 
 
 class PlacedChanges(Generic[Key]):
-    """Iterates over changes like the reader of a feed, and has each view placed before it returns that.
+    """Wraps :class:`rapid.Changes`, and yields each view only after ``place`` has computed its ``table``.
 
     The views keep their order. Other changes are returned at once, and the end of a membership drops the
     waiting views. An outdated view whose placement fails or hangs is returned with no owners, so that it
@@ -40,7 +40,7 @@ class PlacedChanges(Generic[Key]):
     Args:
         changes: The reader of the feed.
         place: Returns the member of each item. It is cancelled when its view has become irrelevant.
-        job: The block whose items are placed.
+        job: The context whose items are placed.
         reporter: Reports the errors of ``place``.
     """
 
@@ -54,9 +54,9 @@ class PlacedChanges(Generic[Key]):
         self._next: asyncio.Future[Change] | None = None
         self._placing: asyncio.Future[Table[Key] | None] | None = None
         self._give_up_at = inf
-        """When the first view is given up, if it is outdated."""
+        """The time at which placing the first queued view is abandoned, if a newer view is waiting."""
         self._unplaced = 0
-        """The number of the first views that were given up."""
+        """How many views at the head of the queue were abandoned. They are yielded with no owners."""
         self.table: Table[Key] = {}
         """The member of each item in the view that was returned last."""
 
@@ -95,20 +95,20 @@ class PlacedChanges(Generic[Key]):
                 self._skip_outdated()
 
     def _queue(self, change: Change) -> bool:
-        """Put a view into the queue, and return whether the change is one."""
+        """Queue a change for placement if it carries a view, and return whether it does."""
         if isinstance(change, ViewGap | Evicted | RejoinFailed) or _merges(change):
             self._drop()
         if not isinstance(change, ViewChange | ViewGap):
             return False
         self._views.append(change)
-        if len(self._views) > BUFFER:  # like a reader that does not take them
+        if len(self._views) > BUFFER:  # report a gap, as for any reader that falls behind
             missed = len(self._views) - 1
             self._drop()
             self._views.append(ViewGap(change.view, missed))
         return True
 
     def _skip_outdated(self) -> None:
-        """Give up on all views but the newest. To own nothing in a view is safe, and keeps the state."""
+        """Abandon the placement of all queued views but the newest. Owning nothing in a view is safe."""
         self._cancel_placing()
         self._unplaced = len(self._views) - 1
 
@@ -130,7 +130,7 @@ class PlacedChanges(Generic[Key]):
             self._placing = None
 
     async def _place_view(self, view: View) -> Table[Key] | None:
-        """Return the table of a view; None when that has failed and the view is outdated."""
+        """Return each item's owner in a view, with retries; None if that fails and a newer view waits."""
         job, failures = self._job, 0
         eligible = view.offering(job.kind, job.name)
         if not eligible.members:

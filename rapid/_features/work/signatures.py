@@ -14,12 +14,12 @@ _ARGUMENTS = {
 
 
 def require_work(*item: str, on_thread: bool = False, **functions: object) -> None:
-    """Raise :class:`SettingsError` unless each function that is not None takes the arguments of its field.
+    """Raise :class:`SettingsError` unless ``run``, ``handle`` and so on accept their documented arguments.
 
     Args:
-        item: The name of the first argument, for a block that passes its items.
+        item: The name of the first argument, for a context that passes its items.
         on_thread: Whether the functions are those of :mod:`rapid.blocking`.
-        functions: The functions, by their fields.
+        functions: The functions by option name. None is skipped.
     """
     for field, function in functions.items():
         if function is not None:

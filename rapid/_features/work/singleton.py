@@ -24,7 +24,7 @@ from rapid.views.view import View
 
 
 class _WithoutItem:
-    """Calls a singleton's function without the item, and is shown as that function."""
+    """Adapts a singleton's function to the signature for shards, by dropping the item argument."""
 
     def __init__(self, function: Callable[..., Awaitable[Any]]) -> None:
         self._function = function
@@ -37,7 +37,7 @@ class _WithoutItem:
 
 
 class _Run(_WithoutItem):
-    """Calls ``run``, and tracks the calls of the library that it moves to threads."""
+    """Adapts a singleton's ``run``, and lets :class:`ThreadCalls` track its library calls on threads."""
 
     def __init__(self, function: Callable[..., Awaitable[Any]], calls: ThreadCalls) -> None:
         super().__init__(function)
@@ -203,7 +203,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         if self._oldest and self._job.works and not lease.age.is_announced:
             me = view.member(self._services.endpoint)
             lease.age.announce({} if me is None else me.metadata)
-            if not self._job.exclusive:  # otherwise the offer brings the mark along
+            if not self._job.exclusive:  # otherwise the age is published together with the offer
                 lease.offer(self, None)
 
     def _elect(self, view: View, items: Sequence[str]) -> Table[str]:

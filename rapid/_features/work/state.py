@@ -1,4 +1,4 @@
-"""What one block knows: its view, its items, its lease and its offer."""
+"""The shared state of one context of shards or a singleton: its view, items, lease and offer."""
 
 from __future__ import annotations
 
@@ -27,26 +27,26 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 END_BEFORE = 0.1
-"""The part of a lease before its end at which functions are cancelled, so that they end in time."""
+"""Functions are cancelled this fraction of the lease duration before the expiry, to end in time."""
 DECLINED_LIMIT = 64
-"""The most items that a block moves away from this member because they keep failing."""
+"""The maximum number of items that a context moves away from this member because they keep failing."""
 TABLES_KEPT = 4
-"""Earlier tables in which a nested call looks for the member that still drains its item."""
+"""How many earlier assignment tables are kept, so that a nested call can find an item's former owner."""
 REMOVED_KEPT = 10_000
-"""The most items that a block remembers after a placing function has dropped them."""
+"""The maximum number of items that are remembered after the placement function stops returning them."""
 
 
 class BlockState(Generic[Key]):
-    """The state that the parts of a running block share. It belongs to the event loop that creates it.
+    """The state that the parts of a running context share. It belongs to the event loop that creates it.
 
     ``ownership`` alone decides when an item may begin and when its lease ends. A singleton that is not
-    exclusive gives it an endless lease on each view.
+    exclusive gets a lease that never expires.
 
     Args:
         services: The member.
-        holder: The block, as the member's lease knows it.
-        job: The functions and options of the block.
-        offer: What the block announces; None for a block that takes no items or needs no lease.
+        holder: The object under which the context is registered with the member's lease client.
+        job: The functions and options of the context.
+        offer: The context's offer; None if the context owns no items or needs no lease.
     """
 
     def __init__(self, services: Services, holder: Block, job: Job[Key], offer: Offer | None) -> None:
@@ -58,34 +58,34 @@ class BlockState(Generic[Key]):
         self.loop = asyncio.get_running_loop()
         self.context = contextvars.copy_context()
         self.view: View | None = None
-        """The newest view that was followed; None while this member is in none."""
+        """The newest view that the context has applied; None while this member is not in a cluster."""
         self.token: FencingToken
-        """The token of the newest view that was followed."""
+        """The fencing token of the newest view that the context has applied."""
         self.table: Table[Key] = {}
         self.earlier_tables: deque[Table[Key]] = deque(maxlen=TABLES_KEPT)
-        """The tables before ``table``, the newest first."""
+        """The assignment tables that preceded ``table``, the newest first."""
         self.removed: dict[Key, None] = {}
-        """The items that an earlier table had, and ``table`` has not."""
+        """The items that were in an earlier assignment table, but are missing from ``table``."""
         self.owned: dict[bytes, Key] = {}
-        """The items that ``view`` gives to this member, by their names on the wire."""
+        """The items that ``view`` assigns to this member, by their ids on the wire."""
         self.paused = False
         """Whether the quorum is lost."""
         self.main: asyncio.Task[None] | None = None
-        """The block's own task. No function of the application runs on it."""
+        """The supervisor's main task. No function of the application runs on it."""
         self.stopped = False
-        """Whether the block takes no more items."""
+        """Whether the context is exiting, and so accepts no more items."""
         self.is_exit_overdue = False
         """Whether the leaving member has no more time for the hand-off."""
         self.hung = False
-        """Whether the event loop does not respond."""
+        """Whether the application's event loop has stopped responding."""
         self.job_hangs = False
-        """Whether the job of a schedule does not end. The member stays ready."""
+        """Whether a schedule's job is reported as hung. Unlike with ``hung``, the member stays ready."""
         self.margin = END_BEFORE * services.settings.lease
         """Seconds before the end of the lease at which functions are cancelled."""
         self.changed = Wakeup()
         """Fires after each view and each renewal."""
         self.ready = Wakeup()
-        """Fires after each view, and when a term takes calls."""
+        """Fires after each view, and when an item starts to accept calls."""
         self.lock = RLock()
         """Guards the ownership, which gets renewals on the library's thread and is read on any thread."""
         self.ownership: Ownership[Key] = Ownership(services.settings.lease, self.client.inherited)
@@ -93,10 +93,10 @@ class BlockState(Generic[Key]):
         self._renewal: LeaseRenewed | None = None
         self._granted = 0.0
         self.last_owned: Version | None = None
-        """The last view that gave an item to this block."""
+        """The cluster id and version of the last view that assigned an item to this context."""
 
     def call_soon(self, function: Callable[..., object], *arguments: object) -> bool:
-        """Schedule a function on the block's loop, and return whether that is still open. Thread-safe."""
+        """Schedule a function on the context's event loop; return False if that is closed. Thread-safe."""
         try:
             self.loop.call_soon_threadsafe(function, *arguments, context=self.context.copy())
         except RuntimeError:
@@ -108,7 +108,10 @@ class BlockState(Generic[Key]):
     def follow(
         self, view: View, table: Table[Key], lose: Callable[[list[Key], Loss], None], *, skipped: bool
     ) -> None:
-        """Take a view and its table. ``lose`` gets the lost items before any thread can see a later lease."""
+        """Apply a view and its assignment table, and call ``lose`` with the items that this member loses.
+
+        ``lose`` runs under the lock, before any thread can see a later lease.
+        """
         job, endpoint = self.job, self.services.endpoint
         me = view.member(endpoint)
         works = job.works and not self.stopped and me is not None and me.node_id == self.services.node_id
@@ -139,7 +142,7 @@ class BlockState(Generic[Key]):
         self.ready.fire()
 
     def _find_handoffs(self, view: View) -> dict[Hashable, float]:
-        """Return the hand-off time of each process that announces one for this block."""
+        """Return the hand-off time of each process that announces one for this context."""
         handoffs: dict[Hashable, float] = {}
         for endpoint in view.offers if view.follows_offers else ():
             offers = find_offers(view, endpoint, self.job.kind, self.job.name)
@@ -150,7 +153,7 @@ class BlockState(Generic[Key]):
         return handoffs
 
     def _find_losers(self, table: Table[Key]) -> list[Member] | None:
-        """Return the processes from which a table takes items; None when a former owner is unknown."""
+        """Return the members that lose items in a new assignment table; None if a former owner is unknown."""
         view, before = self.view, self.table
         if view is None:
             return None
@@ -164,7 +167,7 @@ class BlockState(Generic[Key]):
         return [_process(one) for endpoint in former if endpoint and (one := view.member(endpoint))]
 
     def _remember(self, table: Table[Key]) -> None:
-        """Keep what calls need to know of the table that this one replaces."""
+        """Record the outgoing assignment table and its deleted items, which callers still need."""
         if table is self.table or table == self.table:
             return
         self.earlier_tables.appendleft(self.table)
@@ -183,7 +186,7 @@ class BlockState(Generic[Key]):
     # the lease
 
     def renew(self, event: LeaseRenewed) -> None:
-        """Take a lease, on the library's thread: it counts at once, even while the block's loop is busy."""
+        """Apply a lease renewal on the library's thread, so it counts even if the event loop is busy."""
         with self.lock:
             self.ownership.on_renewed(
                 str(event.cluster_id), event.version, event.until, settled=event.settled
@@ -192,7 +195,7 @@ class BlockState(Generic[Key]):
 
     @property
     def renewal(self) -> LeaseRenewed | None:
-        """The newest lease, if it is on ``view`` or a later version."""
+        """The newest lease renewal, or None unless it is for ``view`` or a later version."""
         event, view = self._renewal, self.view
         if event is None or view is None or str(event.cluster_id) != view.cluster_id:
             return None
@@ -200,25 +203,25 @@ class BlockState(Generic[Key]):
 
     @property
     def has_lease(self) -> bool:
-        """Whether the lease lasts long enough to work."""
+        """Whether the lease lasts for more than ``margin``, so that work may run."""
         return self.clock() < self.ownership.until - self.margin
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether this member expects neither views nor leases."""
+        """Whether this member is out of the cluster, without a quorum or closed, and so expects no lease."""
         return self.view is None or self.paused or self.services.closed
 
     # the offer
 
     def announce(self) -> Future[View]:
-        """Announce the present offer. An inactive one stays only to announce its hand-off time."""
+        """Publish or withdraw the offer. An inactive offer stays only if it announces a hand-off time."""
         offer = self.offer
         assert offer is not None, "only exclusive work is announced"
         stays = (offer.active or offer.handoff > 0) and not (self.hung and self.job.move_when_hung)
         return self.client.offer(self._holder, offer if stays else None)
 
     def decline(self, item: Key) -> bool:
-        """Ask the views to give an item to another member, and return whether the offer had room for it."""
+        """List an item in the offer as declined, so that it moves. Return False if that list is full."""
         offer, number = self.offer, item_hash(item)
         assert offer is not None, "only exclusive work moves"
         if number not in offer.declined:
@@ -230,7 +233,7 @@ class BlockState(Generic[Key]):
 
     @property
     def has_twin(self) -> bool:
-        """Whether this member runs another block that other members cannot tell from this one."""
+        """Whether this member runs a second context with the same kind, name and items."""
         mine = self.offer
         others = self.client.find_blocks(self.job.kind, self.job.name).items()
         return mine is not None and any(
@@ -239,5 +242,5 @@ class BlockState(Generic[Key]):
 
 
 def _process(member: Member) -> Member:
-    """Return a member without the attributes that an update changes."""
+    """Return a member without its metadata, so that it identifies the process across updates."""
     return Member(member.endpoint, member.node_id)

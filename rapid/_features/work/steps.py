@@ -1,10 +1,23 @@
-"""Lets a guard look at a task before and after each of its steps, whoever has created the task.
+"""Patches asyncio, so that a guard can run before and after each step of a task.
 
-asyncio schedules every step with ``loop.call_soon(step, context=...)``, and a task inherits its context from
-its creator, also through callbacks. So the loop gets a ``call_soon`` that looks for guards in that context.
-The task factory and the coroutines stay as they are, and other callbacks and timers cost one look-up.
+A guard (:mod:`.guard`) must check the lease before every step of exclusive work, also in tasks that the work
+starts through other libraries. asyncio has no such hook. Wrapping the application's coroutine would miss the
+tasks that it starts. A task factory would miss tasks that are constructed directly, and the application may
+install its own factory at any time.
 
-This module holds all that the guards assume of asyncio and anyio beyond their documentation.
+However, asyncio schedules every step with ``loop.call_soon(step, context=...)``, and a task inherits its
+context variables from its creator, also through callbacks. So this module replaces:
+
+- ``call_soon`` of the event loop, to wrap each step whose context variables name a guard;
+- ``create_task`` of the event loop, because the first step of an eager task bypasses ``call_soon``;
+- ``call_at`` and ``call_later`` of the event loop, to mark the timers that a lock's body sets;
+- ``cancel`` of guarded tasks, to learn who cancels them.
+
+The patches apply to instances, never to classes, and are removed when no longer needed. Other callbacks and
+timers cost one look-up. The module also reads private state of asyncio, anyio and coroutines. It holds all
+such assumptions of the guards, and tests the essential ones on each event loop that it patches.
+
+**This patching is frozen.** Keep it working on new versions of Python, but patch nothing more.
 """
 
 from __future__ import annotations
@@ -37,27 +50,27 @@ _ANYIO_BACKEND = "anyio._backends._asyncio"
 
 
 class StepGuard(Protocol):
-    """Decides on the steps of the tasks that have it in their context."""
+    """The hooks that run around each step of the tasks whose context variables name this guard."""
 
     is_closed: bool
     is_gone: bool
-    """Whether it is closed, and has no interest in any further task."""
+    """Whether the guard is closed, and need not be told of any further task."""
     is_cancelling: bool
-    """Whether the running code passes on a cancellation of the work."""
+    """Whether the currently running code is propagating a cancellation of the guarded work."""
     marks_timers: bool
-    """Whether to put it into :data:`timers`."""
+    """Whether the timers that the guarded work sets record this guard in :data:`timers`."""
 
     def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
-        """Take note of a task, and return whether to be asked about its steps."""
+        """Register a task with the guard, and return whether its steps must pass the guard."""
 
     def admit(self, task: Task, step: Step) -> bool:
-        """Return whether the step runs now. Otherwise the guard must retry it later."""
+        """Return whether a task's step may run now. If not, the guard must call ``step.retry()`` later."""
 
     def review(self, task: Task) -> None:
-        """Look at a task whose step has just run."""
+        """Update the guard's record of a task after one of its steps has run."""
 
     def pass_cancellation(self, task: Task, cancel: Callable[[], bool]) -> bool:
-        """Surround a call of ``cancel()`` on a tapped task."""
+        """Handle ``task.cancel()`` on a task passed to :func:`tap`. ``cancel`` does the real cancellation."""
 
     def run_cancelling(self, function: Callable[..., Result], *args: Any) -> Result:
         """Call a function with ``is_cancelling`` set."""
@@ -67,17 +80,17 @@ class StepGuard(Protocol):
 
     @property
     def may_cancel(self) -> bool:
-        """Whether it may still have to cancel a task."""
+        """Whether the guard may still have to cancel a task."""
 
 
 guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.guards", default=())
-"""The guards of the present task, the outermost first."""
+"""The guards of the current task, the outermost first."""
 timers: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.timers", default=())
-"""The guards whose work has set the timer from which the present context descends."""
+"""The guards whose work has set the timer that, directly or indirectly, started the current code."""
 
 
 def drop_guard(guard: StepGuard) -> None:
-    """Remove a guard from the present context."""
+    """Remove a guard from the current task's context variables."""
     # not by a token: locks may be released in any order, and a dropped coroutine ends in any context
     found = guards.get()
     guards.set(() if found == (guard,) else tuple(other for other in found if other is not guard))
@@ -85,7 +98,7 @@ def drop_guard(guard: StepGuard) -> None:
 
 @contextmanager
 def unguarded() -> Iterator[None]:
-    """Keep the tasks and contexts that the library creates in here out of the surrounding work."""
+    """Hide the caller's guards, so that tasks created meanwhile do not count as the caller's work."""
     token = guards.set(())
     try:
         yield
@@ -96,7 +109,7 @@ def unguarded() -> Iterator[None]:
 def start_task(
     loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Result], context: Context | None = None
 ) -> asyncio.Task[Result]:
-    """Create a task of the library. It begins in a later turn of the loop, also under an eager factory."""
+    """Create an internal task, by default unguarded. It never starts eagerly, whatever the task factory."""
     if context is None:
         with unguarded():
             context = copy_context()
@@ -104,7 +117,7 @@ def start_task(
 
 
 def intercept_steps(loop: asyncio.AbstractEventLoop, member: Services | None = None) -> _Gate:
-    """Have the steps on a loop pass their guards, at least until the member has closed.
+    """Patch an event loop so that guards see the steps of their tasks, at least until ``member`` closes.
 
     Raises:
         StateError: This interpreter or loop was found to run tasks differently, so no guard would work.
@@ -125,9 +138,9 @@ def intercept_steps(loop: asyncio.AbstractEventLoop, member: Services | None = N
 
 
 class _Gate:
-    """Replaces the methods with which one loop schedules callbacks and creates tasks.
+    """Patches the methods with which one event loop schedules callbacks and creates tasks.
 
-    It restores them when its members have closed, and no guard may have to cancel a task.
+    It restores them once all members that use the loop have closed, and no guard may have to cancel a task.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -174,7 +187,7 @@ class _Gate:
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any:
         if context is not None and (found := context.get(guards)) and (found[1:] or not found[0].is_gone):
             task: Any = getattr(callback, "__self__", None)
-            # the methods that take a step are hidden, unlike `task.cancel`
+            # a step is a method of the task that is not among its attributes, unlike `task.cancel`
             if hasattr(task, "uncancel") and not hasattr(task, getattr(callback, "__name__", "")):
                 # only a wake-up has an argument: the future that was awaited
                 watching = [one for one in found if one.watches(task, context, is_being_created=not args)]
@@ -187,7 +200,7 @@ class _Gate:
         return self._call_soon(callback, *args, context=context)
 
     def create_task(self, coro: Any, **options: Any) -> Task:
-        """Show the guards a task that starts eagerly, because its first step passes no ``call_soon``."""
+        """Create a task, and register it with its guards if it may start eagerly, bypassing ``call_soon``."""
         if self._loop.get_task_factory() is None and not options.get("eager_start"):
             return self._create_task(coro, **options)
         if (context := options.get("context")) is None:
@@ -204,7 +217,7 @@ class _Gate:
         return task
 
     async def _check(self, probe: _Probe) -> None:
-        """Try each assumption once, which takes three turns of the loop."""
+        """Test that this event loop runs tasks as the guards assume, and set ``problem`` if it does not."""
         task, before = asyncio.current_task(), probe.steps
         future: Any = self._loop.create_future()
         assert task is not None, "this is a task"
@@ -231,7 +244,7 @@ def _review_soon(find: Callable[[], _Gate | None]) -> None:
 
 
 def _mark_timers(schedule: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap ``call_at`` or ``call_later``, so that the context of a timer tells whose it is."""
+    """Wrap ``call_at`` or ``call_later``, so that each timer records its creator's guards in ``timers``."""
 
     def call(*args: Any, context: Context | None = None, **options: Any) -> Any:
         found = guards.get() if context is None else ()
@@ -244,7 +257,7 @@ def _mark_timers(schedule: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Step:
-    """One step of a task. Like the step itself, it names the task for asyncio's debug mode."""
+    """A callback that runs one step of a task if its guards admit it. ``__self__`` is for debug mode."""
 
     __slots__ = ("__self__", "_args", "_callback", "_guards", "context")
 
@@ -271,7 +284,7 @@ class Step:
                 guard.review(task)
 
     def retry(self) -> None:
-        """Schedule the step again, past all of its guards."""
+        """Schedule a paused step again. All of its guards check it again."""
         self.__self__.get_loop().call_soon(self._callback, *self._args, context=self.context)
 
 
@@ -290,7 +303,7 @@ class _Tap:
 
 
 def tap(task: Any, guard: StepGuard) -> None:
-    """Have the cancellations of a task pass a guard, until :func:`untap`."""
+    """Patch ``task.cancel`` so that each call passes through a guard, until :func:`untap`."""
     if not isinstance(found := task.cancel, _Tap):
         try:
             found = task.cancel = _Tap(task)
@@ -308,7 +321,7 @@ def untap(task: Any, guard: StepGuard) -> None:
 
 
 class _Probe:
-    """A guard that counts steps."""
+    """A dummy guard that counts steps, for the self-test of a patched event loop."""
 
     steps = 0
     allows_eager_start = True
@@ -326,7 +339,7 @@ class _Probe:
 
 
 class _Deferred(Coroutine[Any, Any, Result]):
-    """Takes no step while its task is being created."""
+    """Wraps a coroutine so that it does not run while its task is being created, as an eager task would."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, Result]) -> None:
         self.coroutine = coroutine
@@ -378,7 +391,7 @@ def find_creator() -> tuple[str, asyncio.TaskGroup | None]:
 
 
 def is_cancellation(error: object, before: BaseException | None = None) -> bool:
-    """Return whether an error ends exclusive work, or was raised while such an error was handled.
+    """Return whether an error is a cancellation or :class:`LeaseLost`, or was raised while handling one.
 
     ``before`` was being handled when the work began, and does not count.
     """
@@ -411,7 +424,7 @@ def is_cleaning_up(coroutine: object, before: BaseException | None = None) -> bo
 
 
 def find_position(task: Task) -> str:
-    """Return the file, line and function of each await of a suspended task, without the plumbing."""
+    """Return the file, line and function of each await of a suspended task, except internal ones."""
     awaits = []
     for link in _follow_awaits(task.get_coro()):
         frame = getattr(link, _FRAME[type(link)])
@@ -451,9 +464,10 @@ def _finds_clean_up() -> bool:
 
 
 def find_cancelling_hosts(task: Task, group: Any) -> Iterator[Task]:
-    """Yield the hosts of the cancelled groups around a task, which may not call its ``cancel()``.
+    """Yield the parent task of each cancelled task group or anyio cancel scope that contains a task.
 
-    asyncio does so only once, perhaps for an earlier error. anyio spares a task that is shielded or due.
+    Such a group may never call the task's ``cancel()``. asyncio calls it only once, perhaps for an earlier
+    error, and anyio skips a task that is shielded or about to run.
     """
     if group is not None and (host := _find_aborting_host(group)) is not None:
         yield host

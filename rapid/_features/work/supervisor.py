@@ -1,4 +1,20 @@
-"""Follows the views for one block, and keeps a term for each item that they give to this member."""
+"""Starts and stops the items of one context as the views move them between members.
+
+Each item must run on at most one member. Starting and stopping items whenever a view arrives would be simple,
+but members receive a view at different times, and a member that is cut off receives none. Two owners would
+overlap. Always waiting for the old lease to expire would be safe, but would pause an item for a whole lease
+duration at each planned move.
+
+The supervisor therefore keeps one :class:`Term` for each item that this member owns, and applies these rules:
+
+- A term starts only when ``Ownership`` says that no former owner can still be working.
+- All terms are interrupted shortly before the lease expires, and resume after a renewal.
+- The terms of items that have moved away end, with a hand-off if the job needs one. Only then does the member
+  *release* the view, which lets the new owners start without waiting for the lease.
+- An exiting context first deactivates its offer, and normally keeps working until a view moves its items.
+
+docs/internals/ownership.md states the rules exactly, and proves them.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +65,7 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
 
 STARTS_AT_ONCE = 500
-"""Terms that start, move or close in one turn of the event loop."""
+"""How many items are started, handed off or stopped in one iteration of the event loop."""
 _CANCELLED = (
     "the hand-off was cancelled; at a shutdown, cancel the task that is in the context only once, and await"
     " it before you cancel other tasks or return from main"
@@ -57,13 +73,13 @@ _CANCELLED = (
 
 
 class Supervisor(Generic[Key]):
-    """Runs one block from :meth:`enter` to :meth:`exit`, on the event loop that creates it.
+    """Runs one context of shards or a singleton, from :meth:`enter` to :meth:`exit`, on one event loop.
 
     Args:
         services: The member.
-        job: The functions and options of the block.
+        job: The functions and options of the context.
         assignment: The owners of the items, or the function that places them.
-        offer: What the block announces; None for a block that takes no items or needs no lease.
+        offer: The context's offer; None if the context owns no items or needs no lease.
     """
 
     def __init__(
@@ -83,30 +99,30 @@ class Supervisor(Generic[Key]):
         self._holders = Holders(state, self._advance)
         self._terms: dict[Key, Term[Key]] = {}
         self._ending: dict[Term[Key], None] = {}
-        """The terms of lost items. No view is released until they have ended."""
+        """The unfinished terms of items that have moved away. No view is released until they have ended."""
         self._last_ending: dict[bytes, Term[Key]] = {}
         self._just_lost: list[Term[Key]] = []
         self._starting: deque[Key] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._helpers: dict[asyncio.Task[None], None] = {}
         self._retiring: asyncio.Future[float] = state.loop.create_future()
-        """Resolves when the block begins to end, with the seconds to wait for the others' agreement."""
+        """Resolves when the exit begins, with the seconds to wait for a view that moves the items away."""
         self._leaves = False
         self._retired: Future[None] = uncancellable_future()
         self.ended: Future[None] = uncancellable_future()
-        """Done when no function runs any more, and the member has forgotten the block."""
+        """Done when all functions have ended, and the context is unregistered from the member."""
         self.is_abandoned = False
         """Whether :meth:`exit` was cancelled, and so may return while the work still cleans up."""
         self._failure: BaseException | None = None
         self._body = asyncio.current_task()
-        """The task that entered the block, until it exits."""
+        """The task that entered the context, until it exits."""
         self._earlier_cancellations = 0 if self._body is None else self._body.cancelling()
 
     def enter(self) -> None:
         """Announce the offer and begin to follow the views."""
         state, client, assignment = self.state, self._client, self._assignment
         if self.offer is not None:
-            # now, so that the loop has been tried when the work begins
+            # patch the loop now, so that its self-test has finished when the work begins
             intercept_steps(state.loop, state.services)
         handlers = Handlers(state, self._reporter, self._terms, self._last_ending)
         self._served = [self._transfers.serve(), handlers.serve()]
@@ -121,7 +137,7 @@ class Supervisor(Generic[Key]):
         self._main = state.main = start_task(state.loop, self._run())
 
     async def exit(self, error: BaseException | None) -> None:
-        """Hand off all items, wait until their functions have ended, and raise the block's failure."""
+        """Hand off all items, wait until their functions have ended, and raise the context's failure."""
         body, self._body = self._body, None
         interrupted = isinstance(error, asyncio.CancelledError)
         if self._failure is not None and body is not None and body.uncancel() > self._earlier_cancellations:
@@ -144,7 +160,7 @@ class Supervisor(Generic[Key]):
             log.error("a singleton failed while its block did", exc_info=self._failure)
 
     def _fail(self, error: BaseException) -> None:
-        """End the block, which raises the error."""
+        """Cancel the body of the ``async with``, and make its exit raise the error. The first error wins."""
         if self._failure is None:
             self._failure = error
             if self._body is not None:
@@ -159,29 +175,29 @@ class Supervisor(Generic[Key]):
 
     @property
     def offer(self) -> Offer | None:
-        """What the block announces."""
+        """The context's offer; None if it owns no items or needs no lease."""
         return self.state.offer
 
     def on_renewed(self, event: LeaseRenewed) -> None:
-        """Take a lease."""
+        """Apply a lease renewal, and schedule the start of the items that were waiting for it."""
         self.state.renew(event)
         self.state.call_soon(self._advance)
 
     def kept(self) -> Kept:
-        """Return the lost items whose terms have not ended."""
+        """Return the items that have moved away but are still stopping here, and the applied version."""
         with self.state.lock:
             (cluster_id, version), ending = self.state.ownership.followed, self._ending.copy()
         return Kept(str(cluster_id), version, [item_id(term.item) for term in ending])
 
     def retire(self) -> Future[None]:
-        """Hand off all items because the member leaves. The future is done afterwards."""
+        """Hand off all items because the member is leaving. Return a future that is done afterwards."""
         self._leaves = True
         if not self.state.call_soon(self._begin_retiring):
             self._set_retired()
         return self._retired
 
     def cancel_work(self) -> None:
-        """Cancel the functions and drains that still run. ``save`` goes on while the lease lasts."""
+        """Cancel the running functions, including ``drain``. ``save`` continues while the lease lasts."""
 
         def interrupt() -> None:
             self.state.is_exit_overdue = True
@@ -192,13 +208,12 @@ class Supervisor(Generic[Key]):
         self.state.call_soon(interrupt)
 
     def running(self) -> list[Term[Key]]:
-        """Return the terms whose work runs, including those that are ending."""
+        """Return the terms of the items whose work is running, including items that are being handed off."""
         if self.state.services.environment.is_dead:
             return []
         return [term for term in (*self._terms.copy().values(), *self._ending.copy()) if term.running]
 
     def status(self) -> WorkStatus:
-        """Return the status of the block."""
         state, running, now = self.state, self.running(), self.state.clock()
         return WorkStatus(
             kind=self._job.kind,
@@ -215,14 +230,17 @@ class Supervisor(Generic[Key]):
     # the start of terms
 
     async def _follow(self) -> None:
-        """Begin and end terms as the changes require. Other readers wait until this asks for the next."""
+        """Start and stop items as membership changes arrive.
+
+        The member's other readers of changes receive each change only after this loop has handled it.
+        """
         state = self.state
         async for change in self._changes:
             match change:
                 case ViewChange(view=view):
                     await self._enter_view(view, skipped=False)
                 case ViewGap(view=view):
-                    state.paused = False  # a loss of the quorum that still holds comes next
+                    state.paused = False  # if the quorum is still lost, another QuorumLost follows
                     await self._enter_view(view, skipped=True)
                 case QuorumLost() if self._job.stop_on_quorum_lost:
                     state.paused = True
@@ -255,7 +273,7 @@ class Supervisor(Generic[Key]):
         await self._end(self._just_lost)
 
     def _advance(self) -> None:
-        """Start the terms that may run now, or interrupt all when the lease is about to end."""
+        """Start the items that may run now, or interrupt all items if the lease is about to expire."""
         state, terms = self.state, self._terms
         state.changed.fire()
         if self._timer is not None:
@@ -298,7 +316,7 @@ class Supervisor(Generic[Key]):
     def _receive(
         self, sender: Endpoint, cluster_id: str, version: int, item: Key, saved: bytes | None
     ) -> Reply:
-        """Begin a term with a hand-off from the member that worked on the item last."""
+        """Accept or refuse an item that its last owner hands off, and start the item if possible."""
         source = sender, cluster_id, version
         if (term := self._terms.get(item)) is not None:
             return Reply.ACCEPTED if term.source == source else Reply.NEVER  # the sender repeats a request
@@ -320,7 +338,7 @@ class Supervisor(Generic[Key]):
     # the end of terms
 
     def _mark_lost(self, items: list[Key], loss: Loss) -> None:
-        """Move the terms of lost items to the lease of their loss, and put them into ``_just_lost``."""
+        """Mark the terms of lost items as ending, under the lease ``loss``; list them in ``_just_lost``."""
         self._starting.clear()
         self._just_lost = [self._terms.pop(item) for item in items if item in self._terms]
         for term in self._just_lost:
@@ -329,7 +347,7 @@ class Supervisor(Generic[Key]):
             self._last_ending[item_id(term.item)] = term
 
     async def _end(self, terms: list[Term[Key]]) -> None:
-        """End the terms of items that move. Hand-offs go on in the background, each at its own pace."""
+        """Stop the work on items that have moved away. Each hand-off continues in the background."""
         state = self.state
         if self._job.handoff:
             if terms:
@@ -343,9 +361,10 @@ class Supervisor(Generic[Key]):
         await self._end_at_once(terms)
 
     async def _interrupt_in_turns(self, terms: list[Term[Key]]) -> None:
-        """Interrupt all batches of terms but the last, one in each turn, so that other tasks run too.
+        """Cancel the work on many items in batches, one per event loop iteration, so that other tasks run.
 
-        Those tasks may make the turns long, so this stops when the lease is about to end.
+        The caller cancels the last batch. Other tasks may be slow, so this returns early when the lease is
+        about to expire.
         """
         for end in range(STARTS_AT_ONCE, len(terms), STARTS_AT_ONCE):
             began = clock()
@@ -384,7 +403,7 @@ class Supervisor(Generic[Key]):
             self._release()
 
     def _release(self) -> None:
-        """Release the newest view, once all work that it takes away has ended."""
+        """Report the newest view as released, if all work on the items that have moved away has ended."""
         if not self._ending:
             self.state.changed.fire()
             if self.offer is not None and (view := self.state.view) is not None:
@@ -400,7 +419,7 @@ class Supervisor(Generic[Key]):
         if not task.cancelled() and (error := task.exception()) is not None:
             self._fail(error)
 
-    # the end of the block
+    # the end of the context
 
     def _begin_retiring(self, hurry: bool = False) -> None:
         if not self._retiring.done():
@@ -409,7 +428,7 @@ class Supervisor(Generic[Key]):
             self._retiring.set_result(settings.leave_timeout if patient else settings.exit_timeout / 2)
 
     async def _run(self) -> None:
-        """Follow the views until the block retires; then withdraw the offer and end all terms."""
+        """Apply view changes until the context exits; then withdraw the offer and stop all items."""
         state = self.state
         following = start_task(state.loop, self._follow())
         following.add_done_callback(self._on_changes_ended)
@@ -440,12 +459,12 @@ class Supervisor(Generic[Key]):
         self.state.changed.fire()
 
     async def _withdraw(self, seconds: float, following: asyncio.Task[None]) -> bool:
-        """Work on until the members agree to move this member's items, and return whether they did."""
+        """Deactivate the offer, and keep working until a view moves the items. Return whether one did."""
         state = self.state
         if state.offer is None or following.done():
             return False
         state.offer = state.offer._replace(active=False)
-        # without items the withdrawal can wait, unless other blocks of a leaving member depend on it
+        # without items the withdrawal can wait, unless other contexts of a leaving member depend on it
         has_company = self._leaves and sum(block.offer is not None for block in self._client.blocks) > 1
         if not (state.owned or self._ending or has_company):
             return False
@@ -496,7 +515,7 @@ class Supervisor(Generic[Key]):
                 return
 
     def _give_up_lease(self, _: object = None) -> None:
-        """Give up the lease and the offer, as soon as no function runs any more."""
+        """Give up the lease and the offer as soon as all of the application's functions have ended."""
         for term in tuple(self._ending):
             if late := term.finish():
                 late[0].add_done_callback(self._give_up_lease)
@@ -523,7 +542,7 @@ async def _in_turns(terms: list[Term[Key]]) -> AsyncIterator[Term[Key]]:
 
 
 async def _stop(terms: Collection[Term[Any]]) -> None:
-    """Interrupt terms, and wait until their functions have ended or have used up their grace."""
+    """Cancel the work on items, and wait until it has ended or its time to end has run out."""
     grace = max([term.interrupt() for term in terms], default=0.0)
     if tasks := [task for term in terms for task in term.tasks]:
         await asyncio.wait(tasks, timeout=grace)

@@ -1,4 +1,15 @@
-"""One term: the time for which the views give an item to this member, and the functions that run in it."""
+"""Runs the application's functions for one item, during one *term*: an unbroken period of ownership.
+
+One task for each item, cancelled when the item moves, would be simpler. But a lease can expire and be renewed
+while the item stays here, ``run`` can fail and be retried, and an item can move away and return while its old
+task still cleans up. A new task for each of these events would lose the item's state, or run beside its
+predecessor.
+
+A term therefore lasts as long as consecutive views assign the item to this member, and then until its
+hand-off ends. Within it, ``restore`` succeeds once, while ``run`` may be interrupted and restarted many
+times. Each start waits for the item's earlier tasks, including those of an earlier term. Every function of
+exclusive work runs under a :class:`Guard`, which enforces the lease.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +39,14 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 End = asyncio.Future[Any]
-"""Done when a task is, or when its guard has given up on it."""
+"""A future that is done when a task ends, or when the task's guard stops waiting for it."""
 
 
 class Term(Generic[Key]):
-    """Calls ``restore`` once, then ``run`` until it returns; after an error again, after a pause.
+    """This member's ownership of one item: calls ``restore`` once, then ``run``, and retries after errors.
 
-    A lapse of the lease interrupts a term but does not end it: no other member can have worked on the item,
-    so its state stays valid.
+    If the lease expires, the term is interrupted but does not end: no other member can have worked on the
+    item, so its state stays valid.
     """
 
     def __init__(
@@ -50,20 +61,20 @@ class Term(Generic[Key]):
         self.block = block
         self.reporter = reporter
         self._fail = fail
-        """Ends the block with an error."""
+        """A callback that ends the whole context with an error."""
         self.item = item
         self.saved = saved
-        """The state from the previous owner until ``restore`` has taken it, and later that from ``save``."""
+        """The previous owner's state until ``restore`` has received it; later, the result of ``save``."""
         self.lease = _TermLease(self)
         self.token: FencingToken = block.token
         self.loss: Loss | None = None
-        """The lease on the item, once a view has taken it away."""
+        """The lease that still covers the item after a view has moved it away; None until then."""
         self.tasks: dict[Task, bool] = {}
-        """The tasks that run or await the application's functions, and whether each needs no cancellation."""
+        """The tasks that run or await the application's functions. True means: do not cancel it (again)."""
         self.calls: dict[Task, Origin] = {}
-        """Those of ``tasks`` that run the handler, each with the origin of its call."""
+        """The tasks that are running ``handle``, each with the origin of its chain of calls."""
         self.heir: tuple[View, Endpoint | None] | None = None
-        """The view that has taken the item away, if it follows directly, and the item's owner in it."""
+        """The view that moved the item away, and the item's owner in it; None if views were skipped."""
         self.source: object = None
         """Identifies the hand-off with which the term began, if any."""
         self.started = False
@@ -71,9 +82,9 @@ class Term(Generic[Key]):
         self.restored = False
         self.save_ended = False
         self.serving = False
-        """Whether the handler takes calls."""
+        """Whether the item accepts calls."""
         self.horizon = -1
-        """Once the item is lost, the newest origin of the nested calls that the handler still takes."""
+        """After the item has moved, nested calls are served only if their chain began by this version."""
         self.draining = False
         self.in_run = False
         self.returned = False
@@ -83,17 +94,17 @@ class Term(Generic[Key]):
         """The unfinished tasks of the item's previous term on this member."""
         self._guard: Guard | None = None
         self._guarded: dict[Task, Guard] = {}
-        """Those of ``tasks`` that are in a function of the application, each with its guard."""
+        """The tasks that are currently inside a function of the application, each with its guard."""
         self._overdue: asyncio.TimerHandle | None = None
 
     @property
     def running(self) -> bool:
-        """Whether ``run`` runs or, in a block without it, the handler takes calls."""
+        """Whether ``run`` is running or, if there is no ``run``, the item accepts calls."""
         return self.serving if self.block.job.run is None else self.in_run
 
     @property
     def has_state(self) -> bool:
-        """Whether the term has state that no hand-off has passed on, or reported as lost."""
+        """Whether the item has state that was neither handed off nor reported as lost."""
         is_unsaved = self.restored and self.block.job.save is not None and not self.save_ended
         return is_unsaved or self.saved is not None
 
@@ -105,26 +116,27 @@ class Term(Generic[Key]):
             return self.block.ownership.until if self.loss is None else self.loss.until
 
     def unfinished(self) -> list[End]:
-        """Return the ends of the tasks that still work on the item, including those of earlier terms."""
+        """Return futures for the end of each task that still works on the item, earlier terms included."""
         guarded = self._guarded
         ends = [guarded[task].expect_end(task) if task in guarded else task for task in self.tasks]
         return [end for end in (*self._earlier, *ends) if not end.done()]
 
     def finish(self) -> list[End]:
-        """Return the ends of the tasks that must end before another member may begin.
+        """Return futures for the end of the tasks that must stop before another member may start the item.
 
-        Once the functions have ended, these are their tasks under ``cancel_tasks``, which this cancels.
+        Once the functions have ended, this cancels the background tasks that may not outlive them, as under
+        ``cancel_tasks``, and returns futures for those.
         """
         return self.unfinished() or ([] if self._guard is None else self._guard.end_tasks())
 
     async def wait_until_finished(self) -> None:
-        """Wait for all that :meth:`finish` returns. Any task that goes on afterwards is a stray."""
+        """Wait until the item's work has stopped, and report any task that is still running as a stray."""
         await _wait_for_all(self.finish)
         if self._guard is not None:
             self._guard.close()
 
     def start(self) -> None:
-        """Start or resume the work, once earlier functions have ended."""
+        """Start or resume the work on the item. It first waits for the item's earlier tasks to end."""
         if (guard := self._guard) is not None:
             guard.is_replaced, self._guard = True, None
             if not guard.is_closed:
@@ -142,7 +154,7 @@ class Term(Generic[Key]):
     async def call(
         self, function: Callable[..., Awaitable[Result]], *arguments: object, origin: Origin | None = None
     ) -> Result:
-        """Call a function of the application with the item, under the lease. A handler has an ``origin``."""
+        """Call an application function with the item, under the lease. Only ``handle`` has ``origin``."""
         if not self.block.job.exclusive:
             return await _invoke(function, self.item, *arguments)
         current.set(self.lease)
@@ -160,7 +172,7 @@ class Term(Generic[Key]):
             result = await _invoke(function, self.item, *arguments)
             if not self.lease.valid:
                 guard.report_overrun()
-                if origin is not None:  # a response would vouch for state that the next owner lacks
+                if origin is not None:  # a response would confirm a change that the next owner lacks
                     raise LeaseLost("the lease has ended before the handler finished")
             return result
         finally:
@@ -169,24 +181,24 @@ class Term(Generic[Key]):
             origin = None  # no move waits for the tasks that the handler has left behind
 
     def lose(self, loss: Loss) -> None:
-        """Take no further calls, except nested ones that the running calls may wait for."""
+        """Record that the item has moved away. Refuse new calls, except nested ones that a move may need."""
         if self.serving:
             self.horizon = max([loss.last, *(origin.version for origin in self.calls.values())])
         self.loss, self.serving = loss, False
 
     def takes_nested(self, origin: Origin) -> bool:
-        """Return whether the handler of a lost item still takes a nested call."""
+        """Return whether an item that is being handed off still serves a nested call with this origin."""
         is_due = self.started and origin.version <= self.horizon and (origin.drains or not self.draining)
         return is_due and self.lease.remaining > self.block.margin
 
     def _find_own_origin(self) -> Origin | None:
-        """Return the origin of the calls of ``run`` and ``drain``, for which only a hand-off waits."""
+        """Return the origin for calls made by ``run`` or ``drain``; None except during a hand-off."""
         if self.loss is None or self.closed:
             return None
         return Origin(max(self.horizon, self.loss.last), drains=True)
 
     def interrupt(self) -> float:
-        """Cancel all functions, and return the seconds that they have to end."""
+        """Cancel the item's running functions, and return the seconds within which they must end."""
         self.started = self.serving = False
         block = self.block
         if (guard := self._guard) is not None:
@@ -212,7 +224,7 @@ class Term(Generic[Key]):
         self.interrupt()
 
     def close(self) -> None:
-        """End the lease, after all functions have ended. Threads that they left behind see that."""
+        """End the item's lease after its functions have ended, so that leftover threads see it as invalid."""
         self.closed = True
         if self._guard is not None:
             self._guard.close()
@@ -246,7 +258,7 @@ class Term(Generic[Key]):
         self.reporter.tasks.came_late(self.item, task, created_at)
 
     def _check_grace(self, tasks: tuple[Task, ...]) -> None:
-        """Report a singleton without a lease, and so without a guard, that outlasts its grace."""
+        """Report an overrun if a non-exclusive singleton's cancelled tasks outlast ``grace``."""
         if any(not task.done() for task in tasks):
             self.report_overrun()
         self._overdue = None
@@ -258,9 +270,10 @@ class Term(Generic[Key]):
         await self._keep_trying()
 
     async def _keep_trying(self, failures: int = 0, retry_at: float = -inf) -> None:
-        """Make attempts until one succeeds.
+        """Call ``restore`` and ``run`` until they succeed, with a growing pause after each failure.
 
-        After a cancellation from outside they go on in a new task, since a shutdown may await this one.
+        If other code cancels this task, the retries continue in a new one, since a shutdown may await this
+        one.
         """
         block, task = self.block, asyncio.current_task()
         assert task is not None, "a term spawns this"
@@ -299,11 +312,11 @@ class Term(Generic[Key]):
             self.spawn(self._keep_trying(failures, retry_at))
 
     def _is_stopped(self, task: Task) -> bool:
-        """Return whether the library or a shutdown has cancelled a task, and not just its function."""
+        """Return whether the library or a shutdown has cancelled a task, rather than the application."""
         return self.tasks[task] or self.block.main is None or is_cancelled(self.block.main)
 
     async def _attempt(self, task: Task) -> Exception | None:
-        """Call ``restore`` if it is due, then ``run``. Return the error, if any."""
+        """Call ``restore`` unless it has already succeeded, then ``run``. Return the error, if any."""
         job = self.block.job
         try:
             if not self.restored and job.restore is not None:
@@ -358,7 +371,7 @@ async def _invoke(function: Callable[..., Awaitable[Result]], *arguments: object
 
 
 class _TermLease(Lease):
-    """The lease that ``cluster.lease`` gives to the functions of a term."""
+    """The lease on one item, which ``cluster.lease`` returns inside the item's functions."""
 
     def __init__(self, term: Term[Any]) -> None:
         super().__init__(term.lease_end, term.block.client)
@@ -369,7 +382,7 @@ class _TermLease(Lease):
         return self._term.token
 
     def __enter__(self) -> Self:
-        return self  # the block keeps it renewed
+        return self  # the context keeps it renewed
 
     async def _wait_for_change(self) -> None:
         await self._term.block.changed.wait()

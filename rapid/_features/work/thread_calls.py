@@ -1,6 +1,6 @@
-"""Lets a singleton's block wait for the library's calls that its function has moved to threads.
+"""Lets a singleton's exit wait for the library's calls that its function has moved to threads.
 
-Cancelling ``asyncio.to_thread`` does not stop the thread. An application closes its database after the block,
+Cancelling ``asyncio.to_thread`` does not stop the thread. An application closes its database after the exit,
 and closing a SQLite connection that a thread uses crashes Python.
 """
 
@@ -19,7 +19,7 @@ POLL = 0.02
 
 
 class ThreadCalls:
-    """The running calls of one block."""
+    """Counts the library calls that a singleton's ``run`` is making on threads, so the exit can wait."""
 
     def __init__(self) -> None:
         self._lock = Lock()
@@ -28,12 +28,12 @@ class ThreadCalls:
         self._closed = False
 
     def track(self, token: FencingToken) -> None:
-        """Count the calls of the current task, and of the threads that inherit its context."""
+        """Start counting the library calls of the current task, and of threads with its context variables."""
         self._token = token
         _current.set(self)
 
     async def close(self) -> None:
-        """Refuse further calls with the block's token, and wait for those that run."""
+        """Refuse further calls with the singleton's fencing token, and wait for the running ones."""
         with self._lock:
             self._closed = True
         while self._running:  # noqa: ASYNC110 - see POLL
@@ -56,6 +56,6 @@ _current: ContextVar[ThreadCalls | None] = ContextVar("rapid.thread_calls", defa
 
 @contextmanager
 def keep_block_open(token: FencingToken) -> Iterator[bool]:
-    """Delay the end of the calling singleton's block. Yields False if the token's block has ended already."""
+    """Delay the exit of the calling singleton's context. Yield False if it has exited with this token."""
     with (_current.get() or ThreadCalls())._count(token) as admitted:
         yield admitted

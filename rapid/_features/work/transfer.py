@@ -30,22 +30,25 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 TRANSFERS_AT_ONCE = 512
-"""Items that are in flight to one member. Together they have at most ``SIZE_LIMIT`` bytes."""
+"""The maximum number of items in transit to one member. Together they have at most ``SIZE_LIMIT`` bytes."""
 
 _HEADER = struct.Struct(">32sQ?I")
-"""The cluster and the version that name the next owner, whether there is state, and the length of the item's
-name."""
+"""The header of a transfer.
+
+Its fields are the cluster id and version of the view that names the next owner, whether state follows, and
+the length of the item's name.
+"""
 
 
 class Reply(bytes, Enum):
-    """The receiver's answer."""
+    """The next owner's answer to the hand-off of an item."""
 
     ACCEPTED = b"\0"
     OTHER_VIEW = b"\1"
-    """It does not take the item for that version. Members of 0.2.0 send this for each refusal."""
+    """The receiver refuses the item for that view version. Members of 0.2.0 send this for every refusal."""
     NOT_YET = b"\2"
     NEVER = b"\3"
-    """It has begun without the state, or cannot tell for which of its blocks the item is."""
+    """The receiver has started the item without the state, or cannot tell which of its contexts is meant."""
 
 
 class _Failure(Enum):
@@ -54,16 +57,16 @@ class _Failure(Enum):
 
 
 def _service(offer: Offer) -> str:
-    """Return the service that takes a block's items. Unnamed blocks without state differ in their lists."""
+    """Return the name of the service that receives hand-offs. For stateless work it includes the items."""
     return f"state:{offer.kind}:{fingerprint(offer.name)}:{'' if offer.stateful else offer.items}"
 
 
 class Transfers(Generic[Key]):
-    """Sends the items that a block loses, and receives those that it gains.
+    """Sends stopped items and their saved state to the next owners, and receives them from former owners.
 
     Args:
-        block: The block.
-        begin_term: Takes the sender, the cluster, the version, the item and its state.
+        block: The state of the context.
+        begin_term: Accepts or refuses an item, given the sender, cluster id, version, item and state.
     """
 
     def __init__(
@@ -76,10 +79,10 @@ class Transfers(Generic[Key]):
         self._in_flight: dict[asyncio.Timeout, Member] = {}
 
     def serve(self) -> Callable[[], None]:
-        """Begin to receive items, and return the function that stops that."""
+        """Start receiving handed-off items, and return a function that stops receiving them."""
         block = self._block
         if block.offer is not None and block.job.handoff:
-            # a twin block that only drains has taken the service; both then rely on releases alone
+            # an identical context without state may have the service; both then rely on releases alone
             with suppress(StateError):
                 stop = block.services.calls.serve(_service(block.offer), self._receive)
                 self._service = _service(block.offer)
@@ -87,13 +90,13 @@ class Transfers(Generic[Key]):
         return lambda: None
 
     def on_view(self, view: View) -> None:
-        """Stop waiting for receivers that were removed: the items' next owners wait for this member."""
+        """Abort the transfers to members that a view has removed, because the next owners are waiting."""
         for timeout, owner in self._in_flight.items():
             if owner not in view and not timeout.expired():
                 timeout.reschedule(self._block.loop.time())
 
     async def send(self, term: Term[Key]) -> str | None:
-        """Pass an item to its owner in the newest view. Return the reason when nobody has taken it."""
+        """Hand off an item to its owner in the newest view. If that fails, return the reason."""
         block, loss = self._block, term.loss
         assert loss is not None, "the item was lost"
         if self._service is None or block.has_twin:
@@ -127,7 +130,7 @@ class Transfers(Generic[Key]):
         return "this member is cut off" if block.is_cut_off else problem
 
     def _choose_view(self, term: Term[Key], loss: Loss) -> View | None:
-        """Return the view for which the item may go to its present owner; None when it is too late."""
+        """Return the view to name in an item's hand-off, or None if it is too late to hand it off safely."""
         block = self._block
         if block.ownership.may_hand_off(loss, clock()):
             return block.view
@@ -137,27 +140,27 @@ class Transfers(Generic[Key]):
 
     def _takes_items(self, view: View, endpoint: Endpoint) -> bool:
         job = self._block.job
-        # a block without a hand-off time serves no transfers, and begins once this member has released
+        # a context without a hand-off time serves no transfers, and begins once this member has released
         offers = [offer for offer in find_offers(view, endpoint, job.kind, job.name) if offer.handoff]
         return self._service in [_service(offer._replace(name=job.name)) for offer in offers]
 
     async def _wait_for_view(self, view: View, deadline: float) -> bool:
-        """Return whether a newer view has come by the deadline, or none will."""
+        """Wait for a view after ``view``. Return True if one arrives in time, or this member is cut off."""
         block = self._block
         return await block.changed.until(lambda: block.view is not view or block.is_cut_off, deadline)
 
     async def _wait_for_successor(self, view: View, loss: Loss, began: float) -> bool:
-        """Wait for the next view, while one may still name an owner. Return whether it has come."""
+        """Wait for a view that may give an ownerless item an owner. Return False if the wait times out."""
         job, me = self._block.job, self._block.services.endpoint
         if view.offering(job.kind, job.name).members:
             return await self._wait_for_view(view, loss.limit)
-        # a member with an inactive offer is ending the block too
+        # a member with an inactive offer is ending the context too
         stayers = any(one != me and not find_offers(view, one, job.kind, job.name) for one in view.endpoints)
         timeout = job.wait_for_successor(others_stay=stayers)
         return await self._wait_for_view(view, min(loss.limit, began + timeout))
 
     async def _deliver(self, term: Term[Key], owner: Member, view: View, deadline: float) -> Reply | _Failure:
-        """Offer an item to its owner in a view.
+        """Send an item and its state to its next owner, and return the reply.
 
         After an unknown outcome only the same request may follow: the owner may have begun to work.
         """
@@ -208,7 +211,7 @@ class Transfers(Generic[Key]):
 
 
 class _Window:
-    """Admits transfers to one member in order: enough to fill a slow link, and within the limits of calls."""
+    """Limits the number and total size of concurrent transfers to one member, first come first served."""
 
     def __init__(self) -> None:
         self._count = self._size = 0

@@ -10,13 +10,12 @@ from rapid._member.runtime.services.clock import clock
 
 
 class Wakeup:
-    """Wakes all waiting tasks of one event loop at each :meth:`fire`."""
+    """A reusable notification: each :meth:`fire` wakes all tasks that are waiting. For one event loop."""
 
     def __init__(self) -> None:
         self._waiters: dict[asyncio.Future[None], None] = {}
 
     def fire(self) -> None:
-        """Wake all waiting tasks."""
         waiters, self._waiters = self._waiters, {}
         for waiter in waiters:
             _wake(waiter)

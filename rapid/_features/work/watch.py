@@ -1,4 +1,4 @@
-"""What a guard knows of each task, and what it needs of the term or lock that it serves."""
+"""A guard's record of each task, and the interface of the term or lock body that owns the guard."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from rapid._features.work.steps import Step, Task
 
 
 class Owner(Protocol):
-    """The term or lock whose work a guard watches."""
+    """The term of an item, or the body of a lock, whose tasks a guard stops when the lease expires."""
 
     @property
     def duration(self) -> float:
-        """The seconds of a whole lease."""
+        """The lease duration in seconds."""
 
     @property
     def margin(self) -> float:
-        """The seconds that the work gets to end, when it learns too late that its lease is over."""
+        """The seconds that work gets to end if it is cancelled after its lease has already expired."""
 
     @property
     def patience(self) -> float:
-        """The most seconds for which the owner waits for cancelled work."""
+        """The maximum time in seconds for which the owner waits for cancelled work."""
 
     def lapse(self) -> None:
         """Call :meth:`Guard.stop` and cancel the work's functions, because the lease is over."""
@@ -31,41 +31,41 @@ class Owner(Protocol):
     def report_overrun(self) -> None: ...
 
     def report_stray(self, task: Task, created_at: str) -> None:
-        """Report a task that nothing has cancelled, and that runs after the work."""
+        """Report a background task that was never cancelled, and still runs after the work has ended."""
 
     def report_survivor(self, task: Task, created_at: str, seconds: float) -> None:
-        """Report a cancelled task for which the owner has waited so long in vain."""
+        """Report a cancelled task that is still running after the owner has waited ``seconds`` for it."""
 
     def report_late_task(self, task: Task, created_at: str) -> None:
-        """Report a task that is cancelled because it was created after the work."""
+        """Report a task that is cancelled because it was created after the work had ended."""
 
 
 class Watch:
-    """What a guard knows of one task. The defaults are in the class, because each call makes a watch."""
+    """A guard's record of one task. Class-level defaults keep it cheap, since each call creates one."""
 
     is_function: bool = False
     must_end: bool = False
-    """Whether it ends with the work, even if no cancellation reaches it then."""
+    """Whether the guard cancels the task when the work ends, if nothing else does."""
     created_at: str = "unknown"
     group: asyncio.TaskGroup | None = None
     function: Watch | None = None
-    """The function that has created it directly."""
+    """The record of the application's function that has directly created this task, if any."""
     requests: int = 0
-    """The ``cancelling()`` of a function, as far as the guard has seen the requests."""
+    """The last known value of ``task.cancelling()``. A higher one reveals an unseen ``cancel()``."""
     stale_requests: int = 0
-    """Those that it no longer handles. Before Python 3.13, a failed ``TaskGroup`` leaves one."""
+    """Cancellation requests that the task no longer handles. Before 3.13, a failed TaskGroup leaves one."""
     is_clean_up: bool = False
-    """Whether a clean-up has created it, as for ``asyncio.shield()``."""
+    """Whether clean-up code has created the task, as with ``asyncio.shield()``."""
     handled_before: BaseException | None = None
     is_cancelled: bool = False
     is_ahead: bool = False
-    """Whether the guard has cancelled it before its parent could, which must not interrupt its clean-up."""
+    """Whether the guard cancelled the task before its parent did. The parent must not cancel it again."""
     cancellations: int = 0
-    """How often the guard has cancelled it."""
+    """How often the guard has cancelled the task."""
     has_heard: bool = False
-    """Whether it has taken a step since it was last cancelled."""
+    """Whether the task has run a step since it was last cancelled, and so has received the cancellation."""
     swallowed: int = 0
-    """How many cancellations it was found to have swallowed."""
+    """How many cancellations the task has swallowed."""
     held_step: Step | None = None
 
     def __init__(self, task: Task) -> None:
@@ -81,7 +81,7 @@ class Watch:
 
     @property
     def steps_in_clean_up(self) -> bool:
-        """The same for a task that is in the middle of a step. Its clean-up may handle errors of its own."""
+        """Whether the currently running task is cleaning up, even if it now handles another error."""
         error = sys.exception()
         is_handling = error is not None and error is not self.handled_before
         if is_handling and (self.has_heard or steps.is_cancellation(error, self.handled_before)):
