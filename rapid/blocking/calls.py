@@ -1,7 +1,7 @@
-"""Awaits the coroutines of blocking members on a thread of the library, while their callers wait.
+"""Runs the coroutines behind the blocking API on a thread of the library, while their callers wait.
 
-The loop is not that of the members, so that a call still times out when something blocks theirs. It runs for
-as long as a member is open, because Python may refuse a new thread to an exit function.
+This event loop is separate from the members' loop, so that a call still times out when that one is blocked.
+It runs for as long as a member is open, because Python may refuse to start a thread in an exit function.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Start = Callable[[], Coroutine[Any, Any, Result]]
 
 
 class _Call(Generic[Result]):
-    """One coroutine. Its methods run on the loop."""
+    """One coroutine that a thread is waiting for, with its result. Its methods run on the event loop."""
 
     def __init__(self, start: Start[Result]) -> None:
         self._start = start
@@ -48,7 +48,7 @@ class _Call(Generic[Result]):
 
 
 class CallLoop:
-    """An event loop that runs while it has users. Any thread and any signal handler may call its methods."""
+    """The event loop for blocking calls. It runs while it has users. Safe in threads and signal handlers."""
 
     def __init__(self) -> None:
         self._reset()
@@ -61,7 +61,10 @@ class CallLoop:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def enter(self, user: object) -> asyncio.AbstractEventLoop:
-        """Keep the loop running until :meth:`leave`. Raise :class:`StateError` if it cannot start."""
+        """Return the event loop, started if necessary, and keep it running until ``user`` has left.
+
+        Raises :class:`StateError` if its thread cannot start.
+        """
         with self._lock:
             self._users.add(user)
             if self._loop is None:
@@ -73,7 +76,7 @@ class CallLoop:
             return self._loop
 
     def leave(self, user: object) -> None:
-        """Forget a user, and end the loop after the last one. Idempotent."""
+        """Unregister a user of the event loop, and stop the loop after the last one. Idempotent."""
         with self._lock:
             self._users.discard(user)
             if not self._users and self._loop is not None:
@@ -81,7 +84,7 @@ class CallLoop:
                 loop.call_soon_threadsafe(loop.stop)
 
     def run(self, start: Start[Result]) -> Result:
-        """Await a coroutine in a copy of the caller's context, and return or raise as it does.
+        """Run a coroutine on the event loop with the caller's context variables, and wait for its result.
 
         An exception in the caller, such as Ctrl-C, cancels the coroutine, and is raised after its clean-up.
         A second one cancels the clean-up, and a third one ends the wait.

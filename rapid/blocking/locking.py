@@ -1,4 +1,4 @@
-"""The block ``rapid.blocking.locks``."""
+"""The context manager ``rapid.blocking.locks``."""
 
 from __future__ import annotations
 

@@ -360,7 +360,7 @@ class Cluster:
             return CALLS.run(call)
 
     def _open(self, call: Start[Result]) -> Result:
-        """As :meth:`_run`, for a call that may open the member."""
+        """Run a coroutine that may open the member, after preparing the call loop and SIGTERM."""
         self._require_caller()
         self._was_opened = True
         try:
@@ -372,7 +372,7 @@ class Cluster:
             self._tidy_up()
 
     def _end(self, call: Start[None]) -> None:
-        """As :meth:`_run`, for a call that closes the member. Only an open one needs a thread for it."""
+        """Run a coroutine that closes the member. A member that was never opened is closed directly."""
         self._require_caller()
         try:
             if not (self._was_opened or self._cluster._binding):
@@ -429,7 +429,7 @@ class Changes(Reader):
         return item
 
     def _wait_until(self, take: Callable[[], Result | None], until: float) -> Result | None:
-        """Return the next item, or None at the deadline. Raise ``StopIteration`` at the end."""
+        """Wait for ``take`` to return an item; None at the deadline. Raise StopIteration at the end."""
         while True:
             woken = Event()
             try:

@@ -1,4 +1,4 @@
-"""The block ``rapid.blocking.messages``."""
+"""The context manager ``rapid.blocking.messages``."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
 
         member = unwrap(cluster)
         for field, function, count in (("handle", handle, 2), ("missed", missed, 0)):
-            if function is not None:  # the block below sees only the wrapper
+            if function is not None:  # the async context sees only the wrapper
                 require_function(field, function, count, "a plain function")
         self._messages = block.messages(
             member,

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class ThreadBlock:
-    """A block whose functions run on threads, when its asynchronous counterpart says so."""
+    """The base of the blocking context managers: runs the async counterpart on a thread of its own."""
 
     def __init__(self, of: cluster.Cluster, terms: AbstractAsyncContextManager[object]) -> None:
         from rapid._features.work.loop_block import LoopBlock
@@ -276,7 +276,7 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
 
 
 def on_thread(name: str, function: Callable[..., object] | None, *, stops: bool = True) -> OnThread | None:
-    """Return an async function that runs this one on a thread; ``stops`` passes it the event."""
+    """Wrap a plain function as an async one that uses a thread. With ``stops`` it gets a stop event."""
     from rapid._features.work.on_thread import OnThread
 
     return None if function is None else OnThread(name, function, "a function", stops=stops)

@@ -1,4 +1,7 @@
-"""Bounds how much an objective could gain from the decisions outside of a scope."""
+"""Bounds how much an objective could improve by changing the decisions that the solver has kept fixed.
+
+If it cannot improve, the search may stop without opening those decisions.
+"""
 
 from __future__ import annotations
 
@@ -15,21 +18,23 @@ from rapid.declarative.rows import choice_of, select
 from rapid.declarative.tables import Relation, Snapshot
 
 MOST = 500_000
-"""The most rows to read. An objective that rates each pair of rows has more, and gets no ceiling."""
+"""The maximum number of rows to read. An objective over all pairs of rows has more, and gets no bound."""
 
 
 @dataclass(frozen=True)
 class Ceiling:
-    """The possible contribution of the decisions outside of a scope to an objective."""
+    """An upper bound on how much an objective could gain by changing the decisions that were kept fixed."""
 
     gain: float
-    """The most that they could add if there were no constraints."""
+    """The largest possible improvement of the objective, ignoring all constraints."""
     is_strict: bool
-    """Whether changing any of them would lower the objective."""
+    """Whether changing any of the fixed decisions would lower the objective."""
 
 
 def ceiling(snapshot: Snapshot, bound: Bound, scope: Collection[Cell]) -> Ceiling | None:
-    """Return the ceiling of an objective that is a sum of independent terms per decision; else None.
+    """Return an upper bound on an objective's gain from the decisions outside of ``scope``.
+
+    Return None unless the objective is a sum of independent terms, one for each decision.
 
     The snapshot must hold the values that the decisions outside of the scope keep.
     """

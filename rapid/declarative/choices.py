@@ -16,7 +16,7 @@ from rapid.declarative.tables import Relation, Snapshot
 
 
 def table_of(relation: str, column: str) -> str:
-    """Return the name of the table with the choices of a decided column."""
+    """Return the name of the table that lists the candidate values for each row of a decided column."""
     return f"choices__{relation}__{column}"
 
 
@@ -27,24 +27,24 @@ def values_of(relation: str, column: str) -> str:
 
 @dataclass(frozen=True)
 class Sample:
-    """A random subset of the values for each decision, in addition to its current value."""
+    """A random subset of the candidate values for each decision, which keeps the solver's input small."""
 
     values: int
     """The size of the subset."""
     turn: int
-    """The seed: each turn draws other values."""
+    """The random seed. Each round of the search uses another, and so draws other values."""
 
     def draw(
         self, values: Sequence[object], rows: Iterable[tuple[int, object]]
     ) -> Iterator[tuple[int, object]]:
-        """Yield the choices of each row, given its current value. All values are dealt equally often."""
+        """Yield ``(row, value)`` for each row's sample and current value. Values are drawn evenly."""
         generator, deck = random.Random(self.turn), list[int]()
         positions = {value: at for at, value in enumerate(values)}
         size = min(self.values, len(values))
         for row, current in rows:
             hand: set[int] = set()
             while len(hand) < size:
-                # shuffled anew each time, so that members do not always meet the same rivals
+                # shuffled anew each time, so that the same values are not always drawn together
                 deck = deck or generator.sample(range(len(values)), len(values))
                 hand.add(deck.pop())
             if current in positions:
@@ -66,7 +66,7 @@ def write_values(snapshot: Snapshot, relations: Iterable[Relation]) -> dict[tupl
 
 
 class Choices:
-    """One row for each candidate of each decision in the scope, and the current value of all others."""
+    """The candidate values of the decisions in a scope, as SQLite tables. Other decisions stay fixed."""
 
     def __init__(
         self,
@@ -79,13 +79,13 @@ class Choices:
         self._columns = [(relation, column) for relation in relations for column in relation.decisions]
         self._literals: dict[tuple[str, str], list[int]] = {}
         self.cells: dict[int, tuple[Cell, object]] = {}
-        """The decision and the value that each literal stands for."""
+        """The decision and the candidate value that each Boolean variable of the solver stands for."""
         self.of: dict[Cell, list[int]] = {}
-        """The literals of each open decision."""
+        """The Boolean variables of each decision with several candidate values, one for each value."""
         self.fixed: dict[Cell, object] = {}
         """The value of each decision that has only one choice."""
         self.decisions = 0
-        """The number of all decisions, open or not."""
+        """The total number of decisions, including those outside of the scope."""
         for relation, column in self._columns:
             self.decisions += self._db.execute(f"SELECT count(*) FROM {quoted(relation.name)}").fetchone()[0]
             own = (relation.name, column)
@@ -123,11 +123,14 @@ class Choices:
         db.execute(f"ANALYZE {table}")
 
     def forbid(self, relation: str, column: str, query: str) -> None:
-        """Remove the choices whose numbers a query returns."""
+        """Remove candidate values of a decided column: those whose choice numbers a SQL query returns."""
         self._db.execute(f"DELETE FROM {quoted(table_of(relation, column))} WHERE choice IN ({query})")
 
     def open(self, program: Program) -> bool:
-        """Create a literal per choice, exactly one true per decision. Return False if one has no choice."""
+        """Create a Boolean variable for each candidate value, and require exactly one for each decision.
+
+        Return False if some decision has no candidate.
+        """
         for relation, column in self._columns:
             table = quoted(table_of(relation.name, column))
             (count,) = self._db.execute(f"SELECT count(*) FROM {quoted(relation.name)}").fetchone()
@@ -155,5 +158,5 @@ class Choices:
         program.exactly_one.append(self.of[cell])
 
     def literals(self, relation: str, column: str) -> list[int]:
-        """Return the literals of a column's choices, indexed by choice number."""
+        """Return the solver's literal for each candidate value of a decided column, by choice number."""
         return self._literals[relation, column]

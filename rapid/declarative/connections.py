@@ -20,7 +20,7 @@ Connection: TypeAlias = "sqlite3.Connection | psycopg.Connection[Any]"
 
 
 def adapt(connection: Connection) -> Database:
-    """Return the interface to a connection. Raises :class:`SettingsError` for an unsupported driver."""
+    """Wrap a SQLite or psycopg connection as a :class:`Database`; raise SettingsError for any other."""
     driver = sys.modules.get("psycopg")
     if driver is not None and isinstance(connection, driver.Connection):
         from rapid.declarative.postgres import Postgres

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 PREFIX = "controllable__"
-"""The prefix of each decided column."""
+"""The name prefix that marks a *decided* column, whose values the solver chooses."""
 OPEN_TRANSACTION = "the connection has an open transaction: commit it first"
 
 
@@ -78,11 +78,11 @@ class Database(ABC):
 
     @abstractmethod
     def reading(self) -> AbstractContextManager[None]:
-        """Read one consistent state in this block, while others may write."""
+        """Return a context manager in which all reads see one consistent state, while others may write."""
 
     @abstractmethod
     def writing(self, tables: Sequence[str] = (), seconds: float = 0) -> AbstractContextManager[None]:
-        """Run this block as a transaction that excludes other writers of ``tables`` for about ``seconds``.
+        """Return a transaction that excludes other writers of ``tables``, and lasts about ``seconds``.
 
         Raises :class:`StateError` if a transaction is open.
         """
@@ -103,6 +103,6 @@ class Database(ABC):
         return " AND ".join(f"{quoted(name)} {self.equals} ?" for name in table.key)
 
     def find_placed_columns(self, table: Table) -> list[str]:
-        """Return the decided columns of a table that refer to ``members``."""
+        """Return the ``controllable__`` columns of a table that have a foreign key to ``members``."""
         keys = [key for key in table.foreign_keys if key.table.lower() == "members"]
         return sorted(key.column for key in keys if key.column.lower().startswith(PREFIX))

@@ -1,4 +1,4 @@
-"""Translates expressions that depend on decisions into parts of a program."""
+"""Translates SQL expressions that depend on decisions into the solver's variables and constraints."""
 
 from __future__ import annotations
 
@@ -37,14 +37,17 @@ class Expressions:
         raise self._bound.statement.text.error_at(problem, node, self._bound.name)
 
     def slot(self, item: exp.Expr | str) -> int:
-        """Add an item for SQLite to compute, and return its index in each row."""
+        """Add a SQL expression to the columns that SQLite computes for each row, and return its index."""
         text = item if isinstance(item, str) else substitute_choices(item, [self._query])
         if text not in self.items[self._own :]:
             self.items.append(text)
         return self.items.index(text, self._own)
 
     def compile(self, node: exp.Expr) -> Compute:
-        """Return a function that computes the expression. Raises :class:`PolicyError` if unsupported."""
+        """Return a function that evaluates a SQL expression symbolically for a row or a group of rows.
+
+        Raises :class:`PolicyError` if the expression is not supported.
+        """
         if not depends(node, self._query):
             return self._known(node)
         if isinstance(node, exp.Paren):
@@ -247,7 +250,7 @@ class Expressions:
         return lambda rows: self._extreme(rows, compute, 1 if isinstance(node, exp.Max) else -1)
 
     def _present(self, rows: Sequence[Row], compute: Compute) -> list[tuple[int, Value]]:
-        """Return the values that are not NULL, each with the literal of its row."""
+        """Return an expression's non-NULL values, each with the literal that is true if its row exists."""
         if isinstance(compute, Item):
             at = compute.at
             return [(literal, row[at]) for literal, row in rows if row[at] is not None]
@@ -262,7 +265,7 @@ class Expressions:
         return found
 
     def _group_by_value(self, rows: Sequence[Row], compute: Compute, node: exp.Expr) -> list[list[int]]:
-        """Return the literals of the rows, grouped by their value."""
+        """Group rows by an expression's value; return the literals that say whether each row exists."""
         found: dict[object, list[int]] = {}
         for literal, value in self._present(rows, compute):
             if isinstance(value, Number | Truth):
@@ -275,7 +278,8 @@ class Expressions:
         return [self._program.any_of(literals) for literals in self._group_by_value(rows, compute, node)]
 
     def require_different(self, node: exp.Expr) -> Callable[[Sequence[Row]], None]:
-        """Return a function that adds ``all_different`` for one group, as limits for the greedy plan."""
+        """Return a function that adds ``all_different`` for one group of rows, as linear constraints."""
+        # linear, because the greedy algorithm understands little else
         compute = self.compile(node.expressions[0])
 
         def require(rows: Sequence[Row]) -> None:
@@ -313,7 +317,7 @@ class Expressions:
         )
 
     def _wrap_aggregate(self, linear: Linear, present: list[tuple[int, Value]], rows: Sequence[Row]) -> Value:
-        """Return an aggregate that is NULL when none of its rows exists."""
+        """Wrap an aggregate's linear expression as a value that is NULL if none of its input rows exists."""
         literals = frozenset(literal for literal, _ in present)
         # a group exists only if one of its rows does
         is_certain = bool(self._query.group) and literals >= {literal for literal, _ in rows}

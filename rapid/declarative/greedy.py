@@ -15,7 +15,7 @@ from rapid.declarative.program import TRUE, Linear, Program, Sum
 
 
 class _Limits:
-    """The linear limits of a program, and the room that the choices so far leave in each."""
+    """The linear constraints of a program, and the slack that the greedy choices so far leave in each."""
 
     def __init__(self, limits: Iterable[tuple[Mapping[int, int], float]]) -> None:
         self.room: list[float] = []
@@ -43,19 +43,19 @@ class _Limits:
         return True
 
     def needed(self, literals: list[int]) -> list[int]:
-        """Return the literals that contribute to a minimum that is not reached yet."""
+        """Return those candidate choices that help to satisfy a lower bound that is not yet met."""
         if not self._has_minimum:
             return []
         room = self.room
         return [n for n in literals if any(factor < 0 and room[at] < 0 for at, factor in self.of.get(n, ()))]
 
     def share(self, literals: Iterable[int]) -> float:
-        """Return the smallest share of a limit that any of these literals would use."""
+        """Return an item's size: the smallest fraction of a capacity that any of its choices would use."""
         of, size = self.of, self.size
         return min(max([factor / size[at] for at, factor in of.get(n, ())], default=0.0) for n in literals)
 
     def left(self, literal: int) -> float:
-        """Return the room that the literal would leave in its tightest limit."""
+        """Return the slack that a choice would leave in the tightest constraint that it affects."""
         sums = [(at, factor) for at, factor in self.of.get(literal, ()) if factor > 0]
         # limits on counts decide only where there is no limit on sizes
         sums = [(at, factor) for at, factor in sums if self.size[at] < float("inf")] or sums
@@ -72,14 +72,14 @@ def place(
     objectives: Sequence[Linear],
     staying: Mapping[Cell, object],
 ) -> list[int]:
-    """Return the literal chosen for each open decision, omitting decisions that fit nowhere.
+    """Choose a value greedily for each open decision that fits somewhere; return the chosen literals.
 
     It considers limits on sums and nothing else: the result must be checked.
 
     Args:
-        program: What the choices are limited by.
+        program: The constraints.
         choices: The open decisions.
-        objectives: The first one counts most. Without any, each choice leaves as much room as possible.
+        objectives: In order of priority. Without any, each choice leaves as much slack as possible.
         staying: Values that are kept, if they fit together, before all else is placed.
     """
     limits = _Limits([(linear.terms, limit) for linear, limit, when in program.limits if when == TRUE])
@@ -139,11 +139,11 @@ class _Worth:
                     self._sums.setdefault(literal, []).append((total, part * factor))
 
     def size(self, literal: int) -> int:
-        """Return the literal's largest coefficient in any of the sums."""
+        """Return a choice's largest absolute coefficient in the sums under the objective's max or min."""
         return max([abs(part) for _, part in self._sums.get(literal, ())], default=0)
 
     def best(self, literals: list[int]) -> list[int]:
-        """Return the literals with the best estimate."""
+        """Return those of the candidate choices that are estimated to improve the objective most."""
         if self._factors.keys().isdisjoint(literals) and self._sums.keys().isdisjoint(literals):
             return literals
         worths = [self._of(literal) for literal in literals]

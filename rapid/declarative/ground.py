@@ -1,4 +1,4 @@
-"""Translates the statements of a policy into a program."""
+"""Translates the SQL statements of a policy into the solver's variables and constraints (grounding)."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def add(space: Space, judge: Judge, bound: Bound) -> Linear | None:
 
 
 class Translation:
-    """Translates one statement that has decisions."""
+    """Translates one policy statement that depends on decisions into variables and constraints."""
 
     def __init__(self, space: Space, bound: Bound) -> None:
         self._space = space
@@ -53,7 +53,7 @@ class Translation:
     # rows and groups
 
     def _rows(self, conditions: Sequence[exp.Expr]) -> list[Row]:
-        """Return all possible rows, each with its literal and the items that the expressions need."""
+        """Return every row that the query can produce under some plan, with a literal for its existence."""
         expressions, program = self._expressions, self._program
         computed = [expressions.compile(c) for c in conditions if depends(c, self._query)]
         known = [c for c in conditions if not depends(c, self._query)]
@@ -96,7 +96,7 @@ class Translation:
         return [row for row in rows if row[0] != FALSE]
 
     def _groups(self) -> list[list[Row]]:
-        """Return the input rows of each result row."""
+        """Return the query's possible rows in groups, one for each row of its result."""
         keys = [self._expressions.slot(item) for item in self._query.group]
         rows = self._rows(self._query.conditions)
         if not self._query.is_grouped:
@@ -123,7 +123,7 @@ class Translation:
     # statements
 
     def require(self) -> None:
-        """Add a constraint."""
+        """Add a CHECK statement to the program as constraints."""
         goal = self._bound.goal
         assert goal is not None, "it is a CHECK"
         if not depends(goal, self._query):
@@ -169,7 +169,7 @@ class Translation:
         return require
 
     def objective(self) -> Linear:
-        """Return the sum of the goal over all result rows."""
+        """Return a MAXIMIZE statement's expression, summed over all result rows, as a linear expression."""
         goal = self._bound.goal
         assert goal is not None, "it is a MAXIMIZE"
         compute, values, program = self._expressions.compile(goal), self._expressions.values, self._program
@@ -188,7 +188,7 @@ class Translation:
         return objective
 
     def view(self) -> None:
-        """Write the possible rows of a view into a table."""
+        """Store every row that a SQL view can have under some plan in a table, with its existence literal."""
         relation = self._bound.relation
         assert relation is not None, "it is a view"
         items = [item.unalias() for item in self._query.tree.expressions]

@@ -16,15 +16,15 @@ from rapid.declarative.queries import Bound
 from rapid.declarative.tables import PREVIOUS, Relation, Snapshot
 
 Cell = tuple[str, str, int]
-"""A decision: its table, its column and its row number."""
+"""A *decision*, which is one field whose value the solver chooses: its table, column and row number."""
 
 
 @dataclass(frozen=True)
 class Found:
-    """A placement that satisfies the policy."""
+    """A placement that satisfies all constraints of the policy, with the values of its objectives."""
 
     values: Mapping[Cell, object]
-    """The values that differ from those in the database."""
+    """The chosen value of each decision that differs from its value in the database."""
     worth: tuple[float, ...]
     """The value of each objective, in the order of the policy."""
 
@@ -91,7 +91,7 @@ class Judge:
         self._db.execute(f"INSERT INTO {quoted(view.name)} SELECT NULL, * FROM ({query})")
 
     def place(self, values: Mapping[Cell, object]) -> None:
-        """Set these decisions, and reset all others to their values in the database."""
+        """Write candidate values into the snapshot, and reset all other decisions to their old values."""
         # an interrupted call is rolled back as a whole
         self._db.execute("BEGIN")
         for table, column, row in self._placed.keys() - values.keys():
@@ -109,7 +109,7 @@ class Judge:
         return (b for b in self._statements if b.statement.kind is Kind.CHECK and self.is_violated(b))
 
     def is_violated(self, bound: Bound) -> bool:
-        """Return whether the condition is false for some row or group."""
+        """Return whether a constraint's CHECK condition is false for some row or group."""
         with bound.converting_errors():
             return self._db.execute(f"{self._violations(bound, ['1'])} LIMIT 1").fetchone() is not None
 
@@ -152,7 +152,7 @@ class Judge:
         }
 
     def calculate(self) -> None:
-        """Run each statement once. Raises :class:`DataError` for the first one that fails."""
+        """Evaluate each statement once, to raise :class:`DataError` for the first one that fails."""
         for bound in self._statements:
             if bound.relation is not None:
                 with bound.converting_errors():

@@ -44,7 +44,7 @@ class MemberRows:
         return [quoted(known[name.lower()]) for name in wanted]
 
     def write(self, db: Database, members: Sequence[Member]) -> list[tuple[str]]:
-        """Insert or update a row for each member. Return the keys of all other rows, which remain."""
+        """Insert or update each member's row in ``members``. Return the keys of the stale rows, undeleted."""
         names = self.find_columns(db)
         rows = {str(m.endpoint): [self._read(m, name) for name in self._defaults] for m in members}
         self._warned = {key for key in self._warned if key[0] in rows or not key[0]}
@@ -78,7 +78,7 @@ class MemberRows:
         return default
 
     def warn_of_unfilled(self, db: Database, used: Collection[str], members: Iterable[Member]) -> None:
-        """Warn of each ``used`` column that ``columns`` lacks, if it has NULLs or is a metadata key."""
+        """Warn of each ``used`` column missing from ``columns``, if it has NULLs or is a metadata key."""
         keys = {key.lower() for member in members for key in member.metadata}
         filled = {"member", *map(str.lower, self._defaults)}
         for column in sorted(column for column in used if column.lower() not in filled):

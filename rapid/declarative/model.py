@@ -157,7 +157,7 @@ class Model:
         return {origin[1] for origin in origins if origin is not None and origin[0].lower() == table}
 
     def _reject_views_of_members(self) -> None:
-        """Refuse views of the database that would show other members than the copy has."""
+        """Raise DataError if the policy uses a database view that reads ``members``, which would be stale."""
         for relation in self._tables.values():
             if "members" in relation.reads:
                 raise DataError(

@@ -31,7 +31,7 @@ class Binder:
     ) -> None:
         self._statement = statement
         self._relations = relations
-        """By name in lower case."""
+        """The tables and views that the statement may use, by lower-case name."""
         self._tables = tables
         """The names of all tables of the database, for errors."""
         self._aliases = 0

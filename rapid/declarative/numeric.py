@@ -26,7 +26,7 @@ ARITHMETIC = (exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Mod, exp.Neg, exp.Sum)
 TRANSPARENT = (exp.Paren, exp.Coalesce, exp.Min, exp.Max)
 """Expressions whose result is one of their arguments."""
 _CONVERTS = "converts"
-"""Marks a numeric use: whether it accepts text such as ``'40'``. A comparison with a sum does not."""
+"""The ``meta`` key of a column used as a number: whether SQLite converts text such as ``'40'`` there."""
 
 Row = tuple[object, ...]
 
@@ -54,7 +54,7 @@ def find_numeric_uses(statements: Iterable[Bound]) -> list[NumericUse]:
 
 
 def _classify(column: exp.Column, bound: Bound) -> bool | None:
-    """Return whether the use converts text to a number; None if the use is not numeric."""
+    """Return whether SQLite converts text to a number in this use of a column; None if it is not numeric."""
     node: exp.Expr = column
     while isinstance(node.parent, TRANSPARENT) and node is not bound.goal:
         node = node.parent
@@ -90,7 +90,7 @@ def require_numbers(
     statements: Iterable[Bound],
     tables: Iterable[Relation],
 ) -> None:
-    """Raise :class:`DataError` for the first text in place of a number, in a row that is not excluded."""
+    """Raise :class:`DataError` if a column used as a number has text in a row that the policy reads."""
     keys = {relation.name: relation.key for relation in tables}
     suspects = [(use, row) for use in uses if (row := _find_in_table(db, use, keys[use.table]))]
     if not suspects:
@@ -112,12 +112,12 @@ def _is_text(value: str, converts: bool) -> str:
 
 
 def _test_for_text(node: exp.Column) -> str | None:
-    """Return the condition that a numeric use meets text; None for any other use of a column."""
+    """Return SQL that is true if a column used as a number holds text; None for other uses of a column."""
     return _is_text(sql(node), node.meta[_CONVERTS]) if _CONVERTS in node.meta else None
 
 
 def _find_in_table(db: sqlite3.Connection, use: NumericUse, key: Sequence[str], *value: object) -> Row | None:
-    """Return the value and the key of a row with text, or with this value."""
+    """Return a column's value and the primary key of a row in which it is text, or equals ``value``."""
     column = quoted(use.column)
     condition = f"{column} = ?" if value else _is_text(column, use.node.meta[_CONVERTS])
     items = ", ".join([column, *map(quoted, key)])

@@ -22,7 +22,7 @@ from rapid.views.view import View
 WARN_AFTER = 5.0
 """Seconds without a plan after which a member warns. It warns again each time the wait has doubled."""
 SERVER_INTERVAL = 0.1
-"""The least seconds between two polls of a PostgreSQL server, each of which opens a connection."""
+"""The minimum pause in seconds between two polls of PostgreSQL, each of which opens a connection."""
 DECISIONS = r"""
 SELECT t.name, f."from"
 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS f

@@ -145,7 +145,7 @@ class Placement:
         self._db.execute(text, (token.cluster_id, token.version))
 
     def _pass_fence(self, token: FencingToken, view: View) -> bool:
-        """Record the token, and return whether the view is still to be placed."""
+        """Check and record the leader's fencing token, and return whether the view still needs a plan."""
         self._claim(token)
         ((cluster_id, version, term),) = self._db.execute("SELECT cluster_id, version, term FROM placed")
         if cluster_id != token.cluster_id:
@@ -182,7 +182,7 @@ def _remove_members(db: Database, members: Sequence[tuple[str]]) -> None:
 
 
 def _write_moves(db: Database, plan: Plan, version: int) -> None:
-    """Add the moves of a view, and drop the oldest ones."""
+    """Record a plan's moves under a view's version, and delete those of all but the last ``KEPT`` plans."""
     rows = [
         (version, move.table, item_name(move.key), move.column, move.before, move.after, move.reason)
         for move in plan.moves

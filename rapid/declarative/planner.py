@@ -35,7 +35,7 @@ RETRY = 1.0
 
 
 class Planner:
-    """The planning of one block. Only a member with ``rules`` can lead."""
+    """Computes and publishes the plans of one ``placed_shards`` context. Leading requires ``rules``."""
 
     def __init__(self, cluster: Cluster, name: str, rules: Rules | None) -> None:
         self._cluster = cluster
@@ -47,7 +47,7 @@ class Planner:
         """The name of the singleton that members with a database offer."""
 
     async def lead(self) -> None:
-        """Plan whenever this member leads and the plan is out of date. Ends when the member is closed."""
+        """Compute a new plan whenever this member is the leader and the plan is outdated, until it closes."""
         is_leader, failures, retry_at = False, 0, inf
         view: View | None = self._cluster.view
         while view is not None:
@@ -85,7 +85,7 @@ class Planner:
             return None
 
     def _fingerprint(self, view: View) -> str:
-        """Return a hash of all that a plan takes from a view."""
+        """Return a hash of a plan's inputs in a view: members, their relevant metadata, and solvers."""
         assert self._rules is not None, "only a member with rules leads"
         keys = self._rules.columns
         hosts = [
@@ -177,7 +177,7 @@ class Planner:
         return "the leader is solving" if hosts else "no member accepts shards: pass run or handle"
 
     async def watch(self) -> None:
-        """Warn of each problem that lasts. Ends when the member is closed."""
+        """Keep checking the plan, and log a warning if it stays missing or outdated for ``WARN_AFTER``."""
         known, warn_at = None, inf
         view: View | None = self._cluster.view
         while view is not None:

@@ -20,14 +20,14 @@ from rapid.declarative.errors import PolicyError
 
 PolicySource = str | bytes | PathLike[str]
 FILE_LIMIT = 16 << 20
-"""The most bytes of a policy file."""
+"""The maximum size of a policy file in bytes."""
 NEAR_MISSES = {
     "MINIMIZE": "MAXIMIZE -(...)",
     "MINIMISE": "MAXIMIZE -(...)",
     "MAXIMISE": "MAXIMIZE",
 }
 _MARKS = re.compile(r"""(?P<foreign>#|//|```)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--.*|/\*[\s\S]*?\*/""")
-"""The marks of other languages, and the quotations and comments of SQL, within which they do not count."""
+"""Matches comment marks that are not SQL, and SQL's own strings and comments, in which they are allowed."""
 
 
 class Kind(Enum):
@@ -129,7 +129,7 @@ def _parse_statements(text: Text) -> tuple[Statement, ...]:
 
 
 def read_policy(policy: PolicySource) -> str:
-    """Return the text of a policy without the marks that editors add."""
+    """Return the text of a policy, given as text, bytes or a path, without byte order marks."""
     try:
         source = _read_file(Path(policy)) if isinstance(policy, PathLike) else policy
         if not isinstance(source, str | bytes):
@@ -176,7 +176,7 @@ def _statement(text: Text, tokens: Sequence[Token]) -> Statement:
 
 
 def _reject_slips(text: Text, tokens: Sequence[Token]) -> None:
-    """Name the common mistakes that the parser would report as something else."""
+    """Raise a clear PolicyError for common mistakes, such as a missing semicolon or MINIMIZE."""
     for at, token in enumerate(tokens):
         if token.token_type in (TokenType.STRING, TokenType.IDENTIFIER):
             continue
@@ -190,7 +190,7 @@ def _reject_slips(text: Text, tokens: Sequence[Token]) -> None:
 
 
 def _starts_goal(tokens: Sequence[Token], at: int) -> bool:
-    """Return whether the word stands where a goal would, rather than naming a column."""
+    """Return whether the token at ``at`` stands where CHECK or MAXIMIZE would, and is no column name."""
     return (
         at + 1 < len(tokens)
         and any(token.token_type == TokenType.FROM for token in tokens[:at])

@@ -17,7 +17,7 @@ LARGEST = 2**53
 MOST = 2**60
 """The largest sum that CP-SAT can compute without an overflow."""
 CAPACITY = 600_000
-"""The most variables, clauses and query rows that one program may take, which bounds its memory.
+"""The maximum total of variables, clauses and query rows in one program, which bounds its memory.
 
 Tables with more than 15,000 decisions get proportionally more.
 """
@@ -100,7 +100,7 @@ class Sum:
 
 
 class Program:
-    """Variables and constraints. Variable 1 is the constant true."""
+    """The solver's input: Boolean and integer variables, and constraints. Variable 1 is the constant true."""
 
     def __init__(self, is_over: Callable[[], bool], decisions: int) -> None:
         self._capacity = max(CAPACITY, 40 * decisions)
@@ -134,7 +134,7 @@ class Program:
             raise Interrupted
 
     def metered(self, rows: Iterable[T]) -> Iterator[T]:
-        """Yield the rows of a query, and count each against the program's time and capacity."""
+        """Yield a query's rows, and raise if the deadline passes or the program becomes too large."""
         for row in rows:
             self._spend(1)
             yield row

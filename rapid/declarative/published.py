@@ -19,7 +19,7 @@ from rapid.views.view import View
 FORMAT = 1
 """The first byte of both values. State files store them, so a new layout needs a new number."""
 MESSAGE_LIMIT = 1000
-"""The most characters of an error that are published."""
+"""The maximum number of characters of an error message that are published."""
 
 Owners = Mapping[Any, str]
 """The endpoint of each shard."""
@@ -62,12 +62,12 @@ def _decode_shard(shard: Any) -> Any:
 
 @dataclass(frozen=True)
 class Progress:
-    """Which requests were made, and what the leader has done about them."""
+    """How many new plans were requested through ``replan``, and the outcome of the leader's last attempt."""
 
     requested: int = 0
     """The number of calls of ``replan``."""
     answered: int = 0
-    """The number of calls that preceded the last attempt."""
+    """The value of ``requested`` when the leader began its last attempt."""
     inputs: str = ""
     """The fingerprint of the members in the last attempt."""
     revision: int = 0

@@ -1,4 +1,4 @@
-"""Statements whose names are resolved, and questions about their expressions."""
+"""Policy statements with resolved names, and helper functions that analyse their expressions."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Query:
 
 @dataclass(frozen=True)
 class Bound:
-    """A statement whose names are resolved."""
+    """A policy statement whose table and column names are resolved."""
 
     statement: Statement
     query: Query
@@ -128,7 +128,7 @@ def describe(node: exp.Expr) -> str:
 
 
 def depends(node: exp.Expr, query: Query) -> bool:
-    """Return whether an expression depends on decisions beyond the choices that make up its row."""
+    """Return whether an expression needs the solver, because one row's choices do not determine it."""
     for part in node.walk(prune=lambda n: isinstance(n, exp.Select)):
         if isinstance(part, exp.Select) and "query" in part.meta:
             if query.inner[part.meta["query"]].is_uncertain:

@@ -1,4 +1,4 @@
-"""Finds the rows that can reach an expression of a policy, whatever the decisions are.
+"""Finds the rows for which a policy may evaluate a given expression, under any plan.
 
 Conditions that depend on decisions are dropped, so the result may have more rows than any one plan uses.
 """
@@ -16,11 +16,11 @@ from rapid.declarative.judge import sql
 from rapid.declarative.queries import Bound, Query, conjuncts, own_aggregates
 
 Doubts = Callable[[exp.Column], str | None]
-"""Returns the SQL condition under which a use of a column cannot be trusted; None if it always can."""
+"""Returns SQL that is true if a column's value is invalid for this use; None if it is always valid."""
 
 
 class Reach:
-    """Writes the queries for one statement."""
+    """Builds queries for the rows on which a policy statement may evaluate an expression, in any plan."""
 
     def __init__(self, bound: Bound, doubts: Doubts) -> None:
         self._bound = bound
@@ -28,7 +28,10 @@ class Reach:
         self._relations = bound.query.relations()
 
     def select(self, column: exp.Column, items: Iterable[str], condition: str) -> str | None:
-        """Return a query for the rows that reach this use of a column; None if its view does not tell."""
+        """Return a query for the rows that meet ``condition``, and in which the policy may read ``column``.
+
+        Return None if the column's values depend on decisions.
+        """
         if not self._is_fixed(column):
             return None
         queries = list(_enclosing(column, self._bound.query))
@@ -39,7 +42,7 @@ class Reach:
         return f"SELECT {', '.join(items)} {rest}"
 
     def view(self) -> str:
-        """Return the query of a view. One with decisions keeps the columns that are fixed."""
+        """Return the SQL of a policy's view, reduced to the columns and filters that no decision affects."""
         query = self._bound.query
         if not query.is_uncertain:
             return sql(query.tree)
@@ -72,7 +75,7 @@ class Reach:
 
 @contextmanager
 def create_views(db: sqlite3.Connection, reaches: Iterable[tuple[Bound, Reach]]) -> Iterator[None]:
-    """Provide the policy's views in a snapshot while the block runs."""
+    """Create the policy's SQL views in a snapshot, and remove them when the ``with`` statement ends."""
     db.execute("SAVEPOINT reach")
     try:
         for bound, reach in reaches:
@@ -106,7 +109,7 @@ def _filters(query: Query, alias: str) -> list[exp.Expr]:
 
 
 def _guards(node: exp.Expr) -> Iterator[exp.Expr]:
-    """Yield the conditions under which the surrounding AND, OR and CASE depend on a node."""
+    """Yield the conditions under which the enclosing AND, OR and CASE need the value of a subexpression."""
     while (parent := node.parent) is not None:
         if isinstance(parent, exp.And | exp.Or):
             other = parent.left if node is parent.right else parent.right
@@ -127,6 +130,6 @@ def _compares(node: exp.Expr | None) -> bool:
 
 
 def _is_not(condition: exp.Expr, value: bool) -> exp.Expr:
-    """Return a condition that holds unless this one has the value."""
+    """Return the SQL condition ``NOT (condition IS value)``."""
     test = exp.Is(this=exp.Paren(this=condition.copy()), expression=exp.Boolean(this=value))
     return exp.Not(this=exp.Paren(this=test))

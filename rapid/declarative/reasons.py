@@ -9,10 +9,10 @@ from rapid.declarative.judge import Cell, Found, Judge
 
 
 class Reasons:
-    """The reasons for the moves of a plan.
+    """Finds the reason for each move of a plan, and undoes the moves that have none.
 
-    A missing or departed value needs no further reason. Any other move is undone on trial: its reason is the
-    first constraint that is violated then, or else the first objective that drops.
+    A move needs no further reason if the old value is NULL or no longer exists. Any other move is undone as a
+    trial. Its reason is the first constraint that is then violated, or else the first objective that drops.
     """
 
     def __init__(
@@ -26,7 +26,7 @@ class Reasons:
         """The plan without the moves that were undone."""
 
     def of(self, cell: Cell) -> str:
-        """Return the reason in words; empty if it was not found in time."""
+        """Return why the plan changes a decision, as text; empty if the reason was not found in time."""
         if cell not in self._gone:
             return self._reasons.get(cell, "")
         what = cell[1][len(PREFIX) :].replace("_", " ")

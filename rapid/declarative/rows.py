@@ -74,12 +74,12 @@ def _null_row(relation: Relation) -> str:
 
 
 def choice_of(alias: str, column: str) -> str:
-    """Return the SQL for the number of a row's choice."""
+    """Return the SQL for the number that identifies a row's candidate value for a decided column."""
     return f"{quoted(f'{alias}__{column}')}.choice"
 
 
 def forbid(choices: Choices, bound: Bound) -> bool:
-    """Apply a constraint on single decisions by removing choices. Return False for other constraints."""
+    """If a CHECK concerns one decision at a time, delete the candidates that violate it, and return True."""
     query = bound.query
     is_plain = bound.statement.kind is Kind.CHECK and not query.is_grouped and len(query.decided) == 1
     if not is_plain or any(relation.uncertain for relation in query.sources.values()):
@@ -94,7 +94,7 @@ def forbid(choices: Choices, bound: Bound) -> bool:
 
 
 class Space:
-    """The search space: the choices, the program over them, and the views."""
+    """The state shared while a policy is translated: the snapshot, candidate values and the program."""
 
     def __init__(self, snapshot: Snapshot, choices: Choices, program: Program) -> None:
         self.db = snapshot.db
@@ -104,7 +104,7 @@ class Space:
         """The values of the computed columns of views, which store an index into this list."""
 
     def presence(self, query: Query) -> tuple[list[str], Callable[[Sequence[Any]], int]]:
-        """Return the items that tell whether a row exists, and a function from a row to its literal."""
+        """Return the SQL columns that decide whether a row exists, and a function from them to a literal."""
         chosen = [choice_of(alias, column) for alias, column in query.decided]
         tables = [self.choices.literals(query.sources[alias].name, column) for alias, column in query.decided]
         views = [f"{alias}.literal__" for alias, relation in query.sources.items() if relation.uncertain]

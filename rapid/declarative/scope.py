@@ -1,4 +1,4 @@
-"""The program for a subset of the decisions, while all others keep their values."""
+"""Builds and solves the program for a *scope*: a subset of the decisions, while the others stay fixed."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Step:
 
 
 class Scope:
-    """Opens the decisions in ``cells``, or all for None. The others keep their values in the snapshot."""
+    """The optimisation problem in which only the decisions in ``cells`` may change; all of them for None."""
 
     def __init__(
         self,
@@ -59,11 +59,14 @@ class Scope:
 
     @property
     def size(self) -> int:
-        """The number of choices."""
+        """The number of candidate values that the solver may choose from, over all open decisions."""
         return len(self._choices.cells)
 
     def ceiling(self, objective: int) -> float | None:
-        """Return an objective's value if each decision takes its best choice; None unless it is separable."""
+        """Return an upper bound on an objective: its value if each open decision took its best candidate.
+
+        Return None unless the objective is a sum of independent terms, one for each decision.
+        """
         linear = self._objectives[objective]
         if not self._choices.cells.keys() >= linear.terms.keys():
             return None
@@ -86,13 +89,13 @@ class Scope:
     def solve(
         self, start: Mapping[Cell, object] | None, worth: Sequence[float], until: float
     ) -> Iterator[Step]:
-        """Maximise one objective after the other; without any there is one step.
+        """Maximise the objectives in order, and yield the result of each; one result if there are none.
 
         It ends early when time runs out, or when there is no plan.
 
         Args:
             start: Values that satisfy the policy.
-            worth: What they are worth by each objective.
+            worth: The value of each objective for ``start``.
             until: When to end, by the monotonic clock.
         """
         if self.is_infeasible:

@@ -22,21 +22,21 @@ from rapid.declarative.scope import Scope
 from rapid.declarative.tables import Relation, Snapshot
 
 SMALL = 2_000
-"""Up to this many choices, all decisions are opened at once, unless some must change."""
+"""Up to this many candidate values in all, the whole problem is solved at once if no decision must change."""
 FIRST = 10_000
-"""The most choices in the first program, so that there is a plan early."""
+"""The maximum number of candidate values in the first program, so that a plan is found early."""
 LARGE = 100_000
-"""The most choices in any program, which bounds the memory."""
+"""The maximum number of candidate values in any program, which bounds the memory."""
 FEW = 100
-"""Up to this many choices, SQLite rates each one if the solver has not proven its plan."""
+"""Up to this many candidate values, SQLite also tries each one if the solver's plan is not proven optimal."""
 GUARANTEED = 2_000
-"""Greedy attempts ignore the deadline until they have covered this many choices; so the first always ends."""
+"""Greedy attempts ignore the deadline until they have covered this many candidates, so the first finishes."""
 PACE = 50e-6
-"""Estimated seconds per choice for building the first program. Later programs use the measured pace."""
+"""Estimated seconds per candidate value for building the first program. Later ones use the measured time."""
 RESERVE = 0.05
-"""The share of the time that is kept for the reasons of the moves, and again for proving the bounds."""
+"""The fraction of the time that is reserved for explaining the moves, and again for proving the bounds."""
 OVERTIME = (0.2, 0.1)
-"""How long the search may continue past the deadline while it has no plan: a share of it, plus seconds."""
+"""How long a search without a plan may overrun its deadline: a fraction of its time, plus seconds."""
 
 
 class Search:
@@ -64,7 +64,7 @@ class Search:
         self._best: Found | None = None
         self._bounds: list[float | None] = [None] * len(self._objectives)
         self._staying: Mapping[Cell, object] = {}
-        """The values that need not change."""
+        """The current values of the decisions that are valid, and take part in no violated constraint."""
         self._has_tried = False
         """Whether the greedy search has run with all values, or as many as a program can hold."""
         self._is_judging = False
@@ -72,11 +72,11 @@ class Search:
         self._most = FIRST
         self._largest = LARGE
         self._opened: Collection[Cell] = ()
-        """The open decisions of the newest program."""
+        """The decisions that the newest program may change."""
         self._newest = 0
-        """The number of choices in the newest program."""
+        """The number of candidate values in the newest program."""
         self._covered = 0
-        """The number of choices in all finished greedy attempts."""
+        """The total number of candidate values in all finished greedy attempts."""
         # equal tables give equal plans, as far as time allows
         self._random = random.Random(0)
 
@@ -115,7 +115,7 @@ class Search:
                     raise Infeasible((), True, cause)
 
     def _is_over(self) -> bool:
-        """Return whether the current step must stop."""
+        """Return whether the search has run out of time. It gets extra time to find or check a plan."""
         if self._is_judging or (self._best is None and not self._has_tried):
             return self._covered >= GUARANTEED and monotonic() > self._cutoff
         return monotonic() > self._until
@@ -153,7 +153,7 @@ class Search:
                 cells = self._widen(must if self._best is None else set(), len(cells))
 
     def _solve_whole(self, cells: Collection[Cell]) -> bool:
-        """Solve with all values for each decision. Return whether the search can end."""
+        """Solve for these decisions with all their candidate values. Return whether the search can end."""
         if len(cells) == len(self._before):
             self._solve_all()
             return True
@@ -162,7 +162,7 @@ class Search:
         return is_final
 
     def _solve_sample(self, cells: Collection[Cell], turn: int) -> bool:
-        """Solve with some values for each decision. Return whether the search can end."""
+        """Solve for these decisions with a random sample of values. Return whether the search can end."""
         best, most = self._best, self._affordable_size()
         if self._solve_some(cells, Sample(max(2, most // len(cells)), turn)):
             return True
@@ -184,11 +184,11 @@ class Search:
         self._largest = self._newest // 2
 
     def _size(self, cells: Iterable[Cell]) -> int:
-        """Return the number of choices of these decisions."""
+        """Return the total number of candidate values of these decisions."""
         return sum(self._counts[table, column] for table, column, _ in cells)
 
     def _affordable_size(self) -> int:
-        """Return the number of choices whose program can be built with time left to solve it."""
+        """Return how many candidate values a program may have, so that it can be built and solved in time."""
         left = self._solve_until - monotonic()
         if left < 0:
             # only a greedy plan is still wanted, and the last sample was too small for one
@@ -221,7 +221,10 @@ class Search:
         return found
 
     def _widen(self, must: Collection[Cell], before: int) -> set[Cell]:
-        """Return ``must`` and random others, twice as many as before; or all, if that is more than half."""
+        """Return the next set of decisions to solve for: ``must``, and random others.
+
+        The set has at least twice ``before`` decisions. If that is more than half of all, it has all of them.
+        """
         average = self._size(self._before) / len(self._before)
         count = max(2 * before, round(SMALL / average), 1)
         if 2 * count > len(self._before):
@@ -266,7 +269,7 @@ class Search:
         return self._best is not None and not scope.is_infeasible and self._is_proven(cells, scope, bounds)
 
     def _improve(self, scope: Scope, until: float) -> list[float]:
-        """Adopt the better plans of a scope, and return its bound for each objective."""
+        """Solve a subproblem, keep any better plan, and return an upper bound for each objective."""
         if self._best is None:
             self._place_greedily(scope)
         elif self._newest >= FIRST:
@@ -307,7 +310,7 @@ class Search:
         self._newest, self._opened = newest
 
     def _consider(self, values: Mapping[Cell, object]) -> None:
-        """Adopt these values if they satisfy the policy and beat the best plan."""
+        """Keep these values as the best plan if they satisfy the policy and beat the best one so far."""
         changed = {cell: value for cell, value in values.items() if value != self._before[cell]}
         self._is_judging = True
         self._judge.place(changed)
@@ -318,7 +321,7 @@ class Search:
         self._is_judging = False
 
     def _try_each(self) -> None:
-        """Try greedy plans that SQLite rates, which cover non-linear constraints too."""
+        """Try greedy plans in which SQLite rates each candidate, so non-linear constraints count too."""
         for cells in (self._gone, self._before.keys() - self._staying.keys()):
             values = {cell: self._values(cell) for cell in sorted(cells)}
             if all(values.values()):
@@ -330,11 +333,10 @@ class Search:
         return [value for (value,) in self._snapshot.db.execute(f"SELECT value FROM {table} ORDER BY value")]
 
     def _is_proven(self, cells: Collection[Cell], scope: Scope | None, bounds: Sequence[float]) -> bool:
-        """Update the bounds of all objectives, and return whether the decisions outside of the scope are
-        final.
+        """Update the objectives' bounds, and return whether only changes within ``cells`` can help.
 
-        They are final if changing any of them lowers an objective that is at its bound, as are all earlier
-        ones.
+        That is so if any other change lowers an objective that has reached its bound, as have all earlier
+        objectives.
         """
         assert self._best is not None, "there is a plan"
         self._judge.place(self._best.values)

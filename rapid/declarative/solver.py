@@ -118,7 +118,7 @@ class _Process:
 
 
 _idle: list[_Process] = []
-"""Processes that wait for a request: as many as threads have solved at the same time."""
+"""The idle solver processes, at most as many as threads have solved simultaneously."""
 _inherited: list[_Process] = []
 """After a fork, the processes of the parent, which the child must neither use nor end."""
 

@@ -28,7 +28,7 @@ class Relation:
     decisions: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     """The decided columns, each with the table and column that it takes its values from."""
     uncertain: bool = False
-    """Whether its rows depend on decisions."""
+    """Whether the relation's rows depend on the solver's decisions."""
     computed: frozenset[str] = frozenset()
     """The columns that are computed from decisions."""
     origins: Mapping[str, tuple[str, str]] | None = None
@@ -40,7 +40,7 @@ class Relation:
     reads: frozenset[str] = frozenset()
     """For a view of the database: the lower-case names of the tables behind it."""
     fixed: frozenset[str] = frozenset()
-    """For a view with decisions: the columns that show a column of a table, and no decided one."""
+    """For a view that depends on decisions: the columns that just show an undecided column of a table."""
 
     def is_fixed(self, column: str) -> bool:
         """Return whether the values of a column are known before anything is decided."""
@@ -145,7 +145,7 @@ class Snapshot:
 
     @contextmanager
     def limited(self, is_over: Callable[[], bool]) -> Iterator[None]:
-        """Abandon the block, without an error, once ``is_over`` returns true."""
+        """Return a context manager whose body is aborted, without an error, once ``is_over`` returns true."""
         self.db.set_progress_handler(is_over, 10_000)
         try:
             yield

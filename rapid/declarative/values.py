@@ -41,10 +41,10 @@ Compute = Callable[[Sequence[Row]], Value]
 
 @dataclass(frozen=True)
 class Item:
-    """A value that SQLite computes for each row."""
+    """An expression that SQLite has computed for each row. Calling it reads the value from a row."""
 
     at: int
-    """Its index in the row."""
+    """The position of the value in the row."""
 
     def __call__(self, rows: Sequence[Row]) -> Value:
         """Return the value in the first row."""
@@ -53,7 +53,7 @@ class Item:
 
 
 class Values:
-    """Converts values between types. Errors name the constraint."""
+    """Converts between SQL constants and symbolic numbers and conditions. Errors name the constraint."""
 
     def __init__(self, program: Program, constraint: str) -> None:
         self._program = program

@@ -19,7 +19,7 @@ from typing import IO, Any
 MEMORY = 640 << 20
 """Bytes of address space that the solver may use, on Linux."""
 WIDEST = 100_000
-"""The widest range of a variable that presolve gets: on wider ones it can run out of time and memory."""
+"""Presolve is disabled if a variable's range is wider than this, as it could exhaust time and memory."""
 HEADER = 8
 """Bytes of the length that precedes each message."""
 
