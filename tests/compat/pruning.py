@@ -18,6 +18,11 @@ TOOLS = {
     "rapid.agent.reports": "Report",
     "rapid.cli.agreement": "disagreements",
     "rapid.cli.remote": "AgentClient Refused",
+    # their paths from 0.8.0 on
+    "rapid._base.log": "LOGGER log",
+    "rapid._tools.agent.address": "admin_endpoint",
+    "rapid._tools.agent.fleet": "AgentProcess Fleet Overdue",
+    "rapid._tools.agent.reports": "Report",
 }
 """Private names with which the tests only capture logs, or start ``rapid agent`` and read its output."""
 ALLOWED = {
@@ -61,8 +66,8 @@ class Interface:
         if f"{module}:{name}" in ALLOWED or (module in self._public and name[0] != "_"):
             return module
         # the simulator and the benchmarks have classes of their own with the same names
-        is_library = not module.startswith(("rapid.simulation", "rapid.bench", "rapid.proto.", "rapid.agent"))
-        return self._homes.get(name) if is_library else None
+        others = ("rapid.simulation", "rapid.bench", "rapid.proto.", "rapid.agent", "rapid._tools")
+        return None if module.startswith(others) else self._homes.get(name)
 
     def is_private_path(self, dotted):
         """Return whether a dotted path leads through a private module."""

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from itertools import pairwise
 from pathlib import Path
 
 from scripts.releases import COMMITS
@@ -270,7 +271,8 @@ UPGRADES = {
     "0.5.0": ProtectedUpgrade,
     "0.6.0": ProtectedUpgrade,
     "0.7.0": ProtectedUpgrade,
+    "0.8.0": ProtectedUpgrade,
 }
 """The check for each release. 0.0.1 has no exclusive work; see ``first_release.py``."""
-REPEATED = {"0.2.0": "0.3.0", "0.3.0": "0.4.0", "0.4.0": "0.5.0", "0.5.0": "0.6.0", "0.6.0": "0.7.0"}
+REPEATED = dict(pairwise(list(UPGRADES)[1:]))
 """The brief form omits an upgrade whose whole program also runs in the upgrade from a later release."""
