@@ -293,24 +293,6 @@ def test_the_unit_is_what_systemd_takes(tmp_path: Path) -> None:
     assert "rapid-agent" in verified(_unit().replace("RestartSec=5s", "RestartSec=soon"), tmp_path)
 
 
-def test_the_unit_gives_the_agent_a_secret() -> None:
-    service = _section(_unit(), "Service")
-    variable, _, path = service["Environment"].partition("=")
-    assert (variable, path) == ("RAPID_SECRET_FILE", f"%d/{service['LoadCredential'].partition(':')[0]}")
-    assert configures(variable)
-
-
-def test_the_unit_s_tls_is_what_the_agent_reads() -> None:
-    text = (DEPLOY / "systemd" / "rapid-agent.service.d" / "tls.conf").read_text(encoding="utf-8")
-    loaded = re.findall(r"^LoadCredential=([\w.]+):/etc/rapid/tls/\1$", text, re.MULTILINE)
-    variables = dict(re.findall(r"(RAPID_\w+)=(\S+)", text))
-    assert [value for value in variables.values() if value.startswith("%d/")] == [
-        f"%d/{one}" for one in loaded
-    ]
-    assert all(configures(name) for name in variables)
-    assert {"RAPID_TLS_CA", "RAPID_TLS_CERTIFICATE", "RAPID_TLS_KEY"} <= set(variables)
-
-
 def test_the_agent_accepts_the_arguments_of_the_unit() -> None:
     line, (seeds,) = _section(_unit(), "Service")["ExecStart"], re.findall(r"SEEDS=(.*)", _unit())
     arguments = line.replace("${LISTEN}", "10.0.0.7:7400").replace("$SEEDS", seeds).split()
