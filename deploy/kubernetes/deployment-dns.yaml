@@ -22,7 +22,10 @@ metadata:
   name: shop
   labels: {app.kubernetes.io/name: shop}
 spec:
-  replicas: 1
+  # Every pod votes. These three settings keep the old pods a majority while a new release cannot join, or crashes.
+  replicas: 3
+  strategy:
+    rollingUpdate: {maxSurge: 25%, maxUnavailable: 0}
   # a pod is ready before it has joined, so a rollout must outlast its join timeout of 60 s
   minReadySeconds: 75
   selector:

@@ -42,10 +42,12 @@ metadata:
   name: shop
   labels: {app.kubernetes.io/name: shop}
 spec:
-  replicas: 1
-  # a release that cannot join replaces no pod
+  # Every pod votes. These three settings keep the old pods a majority while a new release cannot join, or crashes.
+  replicas: 3
   strategy:
-    rollingUpdate: {maxUnavailable: 0}
+    rollingUpdate: {maxSurge: 25%, maxUnavailable: 0}
+  # a new pod must stay ready for this long before it replaces an old one
+  minReadySeconds: 30
   selector:
     matchLabels: {app.kubernetes.io/name: shop}
   template:

@@ -65,8 +65,8 @@ def shop(tmp_path_factory):
         yield installation
 
 
-def test_1_then_10_then_3_replicas_keep_their_cluster(shop):
-    assert shop.scale(1) == shop.scale(10) == shop.scale(3)
+def test_3_then_1_then_10_then_3_replicas_keep_their_cluster(shop):
+    assert shop.scale(3) == shop.scale(1) == shop.scale(10) == shop.scale(3)
     assert shop.problems() == []
 
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
+import math
 import re
 import runpy
 import secrets
 import shutil
 import tomllib
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -16,12 +19,15 @@ import kubernetes_validate
 import pytest
 import yaml
 
+import rapid
 from rapid import Settings
 from rapid._tools.agent.sources import configured, configures
 from rapid._tools.bench.checkout import ROOT
 from rapid.cli.agent import configure, given
 from rapid.testing import virtual
+from tests.repo.docs.blocks import python
 from tests.support.processes import run_command
+from tests.support.waiting import until
 
 DEPLOY = ROOT / "deploy"
 RELEASES = ["1.29", "1.31", "1.33", kubernetes_validate.latest_version()]
@@ -211,6 +217,40 @@ def test_the_deployment_matches_the_schemas(plain: list[Resource]) -> None:
     web = yaml.safe_load_all((DEPLOY / "kubernetes" / "deployment.yaml").read_bytes())
     for resource in (*plain, *web):
         kubernetes_validate.validate(resource, RELEASES[-1], strict=True)
+
+
+@pytest.mark.parametrize("name", ["deployment.yaml", "deployment-dns.yaml"])
+def test_the_old_pods_stay_a_majority_until_a_new_one_has_proved_itself(name: str) -> None:
+    (spec,) = specs(list(yaml.safe_load_all((DEPLOY / "kubernetes" / name).read_bytes())), "Deployment")
+    update = spec["strategy"]["rollingUpdate"]
+    new = math.ceil(spec["replicas"] * int(update["maxSurge"].removesuffix("%")) / 100)
+    assert spec["replicas"] > new
+    assert update["maxUnavailable"] == 0
+    assert spec["minReadySeconds"] >= 30
+
+
+@virtual
+async def test_the_recipe_for_blue_and_green_moves_the_shards_to_the_larger_colour(network):
+    (block,) = (one for one in python(ROOT / "docs/operations/containers.md") if "colour" in one.code)
+    exec(block.code, recipe := {"rapid": rapid})
+    running = {}
+
+    async def add(colour):
+        async def work(shard, token):
+            running[shard] = colour
+            await asyncio.Event().wait()
+
+        member = await network.add(metadata={"colour": colour})
+        await stack.enter_async_context(rapid.shards(member, 32, work, ring=recipe["larger_colour"]))
+
+    async with AsyncExitStack() as stack:
+        for colour in ("blue", "blue", "blue", "green"):
+            await add(colour)
+        await asyncio.sleep(20)
+        assert list(running.values()) == ["blue"] * 32
+        for _ in range(3):
+            await add("green")
+        await until(lambda: list(running.values()) == ["green"] * 32, every=1)
 
 
 @virtual

@@ -19,6 +19,19 @@ from .processes import wait_until
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600)]
 
+CRASHING = """
+import os, sys, threading, uvicorn
+sys.path.append('/opt/example')
+import web
+ready = web.health.ready
+def doom(cluster):
+    threading.Timer(5, os._exit, [1]).start()
+    return ready(cluster)
+web.health.ready = doom
+uvicorn.run(web.app, host='', access_log=False)
+"""
+"""A release that joins, reports ready, and crashes five seconds later."""
+
 
 class WebService(Installation):
     manifest = "deployment.yaml"
@@ -44,6 +57,10 @@ class WebService(Installation):
         patch = {"spec": {"template": {"spec": {"containers": [{"name": "shop", **container}]}}}}
         self.kubectl("patch", "deployment/shop", f"--patch={json.dumps(patch)}")
 
+    def pause_rollouts(self, seconds):
+        patch = {"spec": {"minReadySeconds": seconds}}
+        self.kubectl("patch", "deployment/shop", f"--patch={json.dumps(patch)}")
+
     def count_shards(self):
         return len({term.shard for term in self.terms() if term.end == inf})
 
@@ -57,6 +74,9 @@ class WebService(Installation):
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory):
     with install(WebService, tmp_path_factory.mktemp("web")) as installation:
+        installation.shipped = installation.api.request("GET", f"{WORKLOADS}/deployments/shop")["spec"]
+        installation.pause_rollouts(0)  # it only delays the rollout of a release that works
+        installation.scale(installation.shipped["replicas"])
         yield installation
 
 
@@ -73,12 +93,30 @@ def shop(installed):
 
 
 def test_first_start(shop):
-    shop.scale(1)
     assert shop.problems() == []
     shop.report_work(shop.node.workers[0].started_at, "the container's start")
-    (pod,) = shop.pods().values()
+    pod, *_ = shop.pods().values()
     as_port_forward = "import socket; socket.create_connection(('127.0.0.1', 8000))"
     assert pod.execute("python", "-c", as_port_forward) == 0
+
+
+def test_a_release_that_crashes_leaves_the_old_pods_their_quorum(shop):
+    replicas = shop.shipped["replicas"]
+    before, healthy = shop.scale(replicas), shop.pods()
+    running = {term for term in shop.terms() if term.end == inf}
+    shop.pause_rollouts(shop.shipped["minReadySeconds"])
+    shop.release(command=["python", "-c", CRASHING])
+    shop.wait(lambda: len(shop.pods()) > replicas)
+    (broken,) = (worker for name, worker in shop.pods().items() if name not in healthy)
+    shop.faulty.add(broken.address)
+    shop.wait(lambda: len(broken.exits) >= 2)
+    assert broken.cluster_ids == {before}, "the broken pod has joined"
+    assert set(shop.pods()) == {*healthy, broken.name}
+    shop.kubectl("rollout", "undo", "deployment/shop")
+    shop.pause_rollouts(0)
+    assert shop.scale(replicas) == before
+    assert shop.pods() == healthy
+    assert running & set(shop.terms()), "even the shards that stayed on the old pods have stopped"
 
 
 def test_1_then_5_then_2_replicas_keep_their_cluster(shop):
@@ -135,7 +173,7 @@ def test_a_selector_with_the_version_gives_no_second_owner(shop):
     shop.wait(lambda: "another cluster of this name" in str(new.health))
     assert "app.kubernetes.io/version=2" in new.log.read_text()
     assert shop.scale(1) != before
-    shop.kubectl("patch", "deployment/shop", '--patch={"spec": {"minReadySeconds": 0}}')
+    shop.pause_rollouts(0)
     shop.release(env=[{"name": "SELECTOR", "value": "app.kubernetes.io/name=shop"}])
     shop.scale(1)
 
