@@ -36,6 +36,7 @@ from rapid.protocol.options import NodeOptions
 from rapid.protocol.outputs import ForceNewClusterRejected, Output
 from rapid.protocol.parts import Parts
 from rapid.protocol.persistence import Persistence
+from rapid.protocol.reasons import Cause, Reason
 from rapid.protocol.recovery.forcing import Forcing
 from rapid.protocol.recovery.witness import NO_DETAILS, Details
 from rapid.protocol.states import Closed, Joining, New, Rejoining
@@ -262,7 +263,8 @@ class Node:
     def witness_obstacle(self, now: float) -> str | None:
         """Return why the witness keeps this member from exclusive work, or None."""
         witness = self._context.witness
-        return None if witness is None else witness.obstacle(now)
+        obstacle = None if witness is None else witness.obstacle(now)
+        return obstacle and Reason(obstacle, obstacle, Cause.WITNESS)
 
     def work_obstacle(self, now: float) -> str | None:
         """Return why this cluster holds back exclusive work, or None. An embargo ends by itself."""

@@ -15,6 +15,7 @@ from rapid.protocol.join.join_timer import JoinTimer
 from rapid.protocol.join.probation import Probation
 from rapid.protocol.join.rejoin_check import RejoinCheck
 from rapid.protocol.leave_procedure import LeaveProcedure
+from rapid.protocol.reasons import Cause, Reason, combine
 from rapid.protocol.recovery.forcing import Forcing
 
 
@@ -85,7 +86,7 @@ class Rejoining:
         if self.probation is None:
             return step.reason if step else ""
         obstacle = step.reason if step else self.probation.obstacle
-        return "; ".join(filter(None, (obstacle, self.probation.reason)))
+        return combine(obstacle, Reason(self.probation.reason, Cause.PROBATION))
 
     @property
     def has_ended(self) -> bool:

@@ -59,9 +59,9 @@ class ChangeTranslator:
             case OtherClusterFound() | QuorumLost() | QuorumRestored() | VotersDropped():
                 return event
             case JoinDelayed(waited, reason, True, evictions, remaining) if self.view is not None:
-                return RejoinDelayed(waited, reason, evictions, remaining)
+                return RejoinDelayed(waited, str(reason), evictions, remaining)
             case JoinFailed(reason) if self.view is not None:
-                return RejoinFailed(reason)
+                return RejoinFailed(str(reason))
             case _:
                 return None
 

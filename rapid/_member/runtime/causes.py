@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 
-from rapid._member.transport.resolver import DELAYED
+from rapid._member.transport.handshake import CLOSED, CLOSED_UNEXPLAINED, is_tls_mismatch
 from rapid.overlay.member import Endpoint
+from rapid.protocol.frozen_texts import find_required_setting
+from rapid.protocol.reasons import Cause, Reason, combine, get_causes
 from rapid.views.status import MemberState, MemberStatus
 
 NAMED = 5
@@ -31,15 +33,15 @@ NO_DURABLE_MAJORITY = (
 """The same where voters are durable. Only a voter itself knows whether its disk is slow."""
 FASTER_DISK = "move the file to a faster disk, or raise lease"
 
-ENDED = "at least half of the voters have restarted or ended, so this cluster cannot continue"
+ENDED = Reason(
+    "at least half of the voters have restarted or ended, so this cluster cannot continue", Cause.ENDED
+)
 
 _STATES = {
     MemberState.QUORUM_LOST: "this member has lost its quorum",
     MemberState.EVICTED: "this member was evicted, and is joining again",
     MemberState.MERGING: "this member is moving to another cluster",
 }
-_NO_FOUNDER = re.compile(r"; (no seed answers; if none is running|the seeds that answer).*")
-_MISMATCH = re.compile(r"refused: its ([khl]) is \d+, this cluster's is (\d+)")
 
 
 def explain_error(problem: str, status: MemberStatus, guess: str = "") -> str:
@@ -54,19 +56,33 @@ def explain_error(problem: str, status: MemberStatus, guess: str = "") -> str:
     return f"{problem}{':' if guess else ';'} {cause}" if cause else problem
 
 
-def explain_join(reason: str, seed_errors: Sequence[str]) -> str:
-    """Combine the node's reason for not being admitted with the errors of the seeds."""
+def explain_join(reason: str, seed_errors: Mapping[str, str]) -> str:
+    """Combine the node's reason for not being admitted with remedies, and with the errors of the seeds."""
+    found, errors = get_causes(reason), list_errors(seed_errors)
     # the refusal is in the seed's words, in which "its" means the joiner
-    mismatch = _MISMATCH.search(reason)
-    remedy = [f"give this process the cluster's {mismatch[1]}={mismatch[2]}"] if mismatch else []
-    if "its probes went unanswered" in reason:
+    setting = find_required_setting(reason)
+    remedy = [f"give this process the cluster's {setting}"] if setting else []
+    if Cause.UNANSWERED in found:
         remedy.append("check the advertised address, the firewalls and the MTU, since those probes are large")
         remedy.append("an overloaded machine has the same effect")
+    if Cause.SEED_SILENT in found and not any(map(_explains_silence, seed_errors.values())):
+        remedy.append(Reason("if a silent seed is running, open its port in the firewall", Cause.FIREWALL))
     # the node advises to start silent seeds, but one whose name is still being resolved was never asked
-    unasked = {error.partition(DELAYED)[0].removesuffix(": ") for error in seed_errors if DELAYED in error}
-    if (advice := _NO_FOUNDER.search(reason)) and not unasked.isdisjoint(re.split(r"[ ,]+", advice[0])):
-        reason = reason[: advice.start()]
-    return "; ".join([reason, *remedy, *seed_errors])
+    unasked = {seed for seed, error in seed_errors.items() if Cause.SLOW_LOOKUP in get_causes(error)}
+    if (advice := found.get(Cause.NO_FOUNDER)) and not unasked.isdisjoint(re.split(r"[ ,]+", advice)):
+        reason = Reason(reason.replace(f"; {advice}", ""), reason)
+    return combine(reason, *remedy, *errors)
+
+
+def _explains_silence(error: str) -> bool:
+    return (
+        Cause.LOOKUP in get_causes(error) or is_tls_mismatch(error) or error in (CLOSED, CLOSED_UNEXPLAINED)
+    )
+
+
+def list_errors(seed_errors: Mapping[str, str]) -> list[str]:
+    """Return each error behind the seed or provider that has it."""
+    return [Reason(f"{what}: {error}", error) for what, error in seed_errors.items()]
 
 
 def explain_lost_quorum(failed_voters: Mapping[Endpoint, str], voters: int, *, durable: bool = False) -> str:
@@ -88,7 +104,8 @@ def explain_pause(seconds: float) -> str:
 
 def explain_slow_write(file: str, seconds: float) -> str:
     """Describe a write that has blocked the library's thread, with the remedy."""
-    return f"the disk was slow: a write of the state file {file} took {seconds:.2f} s; {FASTER_DISK}"
+    cause = f"the disk was slow: a write of the state file {file} took {seconds:.2f} s"
+    return combine(Reason(cause, Cause.SLOW_DISK), FASTER_DISK)
 
 
 def explain_gil_wait(how_long: str, obstacle: str | None, settings: str) -> str:
@@ -108,7 +125,10 @@ def explain_outage(failed_peers: Mapping[Endpoint, str]) -> str | None:
 def explain_verdict(verdict: str | None) -> str | None:
     """Describe the reason in the reports about this member, unless it only says that no answer came."""
     is_telling = verdict in ("unhealthy", "starved", "replaced")
-    return f"its observers reported that {REMOVAL_REASONS[verdict]}" if verdict and is_telling else None
+    if not (verdict and is_telling):
+        return None
+    cause = Cause.STARVED if verdict == "starved" else None
+    return Reason(f"its observers reported that {REMOVAL_REASONS[verdict]}", cause)
 
 
 def explain_silence(me: Endpoint) -> str:

@@ -61,7 +61,7 @@ class Conditions:
                 tls_warnings=self.tls_warnings,
             )
         if self.delay and found.state in (MemberState.JOINING, MemberState.EVICTED):
-            found = replace(found, reason=found.reason or self.delay)
+            found = replace(found, reason=found.reason or str(self.delay))
         if self.missing.voters:
             found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
         if problem := self.founding_problem:
@@ -73,7 +73,7 @@ class Conditions:
         if self.health_check_differs:
             found = replace(found, health_check_differs=self.health_check_differs)
         if (blocked := self.blocked) and found.state is MemberState.HEALTHY:
-            found = replace(found, work_blocked=True, reason=found.reason or blocked)
+            found = replace(found, work_blocked=True, reason=found.reason or str(blocked))
         if hangs := tuple(self.hangs.values()):
             found = replace(found, hung=True, reason=found.reason or hangs[0])
         if problems := tuple(self.problems.values()):

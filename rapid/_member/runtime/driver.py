@@ -239,13 +239,13 @@ class Driver:
         self._counts[what] += times
         return self._counts[what]
 
-    def seed_errors(self) -> list[str]:
+    def seed_errors(self) -> dict[str, str]:
         """Explain to people why seeds cannot be reached, if known. Only on the driver's thread."""
         found = self._discovery.seed_errors() if self._discovery is not None else {}
         for seed in self._seeds:
             if self._transport is not None and (last_error := self._transport.last_error(seed)):
                 found.setdefault(str(seed), last_error)
-        return [f"{what}: {last_error}" for what, last_error in found.items()]
+        return found
 
     def call(self, function: Callable[[], object]) -> None:
         """Schedule a function on the driver's event loop; ignored once the driver has ended. Thread-safe."""

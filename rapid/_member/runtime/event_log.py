@@ -9,7 +9,7 @@ import logging
 from collections.abc import Iterable, Mapping, Sequence
 
 from rapid._base.log import log
-from rapid._member.runtime.causes import ENDED, FASTER_DISK, explain_join
+from rapid._member.runtime.causes import FASTER_DISK, explain_join
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, is_durable
 from rapid.protocol.outputs import (
@@ -29,6 +29,7 @@ from rapid.protocol.outputs import (
     VotersDropped,
     VotersMissing,
 )
+from rapid.protocol.reasons import Cause, get_causes
 from rapid.views.view import View, ViewChange, ViewGap
 
 NAMES_LIMIT = 20
@@ -180,7 +181,7 @@ class Lifecycle:
         """Report the loss of the quorum, once until it is restored."""
         if not self._has_reported_quorum and self._view is not None:
             self._has_reported_quorum = True
-            remedy = FASTER_DISK if cause.endswith(FASTER_DISK) else self._remedy
+            remedy = FASTER_DISK if Cause.SLOW_DISK in get_causes(cause) else self._remedy
             log.report(
                 logging.WARNING,
                 "quorum lost",
@@ -189,7 +190,7 @@ class Lifecycle:
                 size=self._size,
                 reason=cause.removesuffix(f"; {remedy}"),
                 consequence="no member can join or be removed, and exclusive work stops",
-                remedy=ENDED_REMEDY if cause == ENDED else remedy,
+                remedy=ENDED_REMEDY if Cause.ENDED in get_causes(cause) else remedy,
             )
 
     def no_founder(self, problem: str) -> None:
@@ -223,7 +224,7 @@ class Lifecycle:
         else:
             log.report(logging.WARNING, "this member's work is blocked", local=self._local, reason=reason)
 
-    def happened(self, event: Event, seed_errors: Sequence[str], cause: str = "") -> None:
+    def happened(self, event: Event, seed_errors: Mapping[str, str], cause: str = "") -> None:
         """Log an event without a view.
 
         ``seed_errors`` explains why seeds cannot be reached, if known. ``cause`` is the likely cause of an

@@ -13,6 +13,7 @@ from rapid._member.runtime.services.clock import clock
 from rapid._member.runtime.services.survey import find_grantor, lock_blocks
 from rapid._member.transport.status_service import ANSWER_LIMIT
 from rapid.overlay.member import Endpoint, Member, is_durable
+from rapid.protocol.reasons import get_causes
 from rapid.views.status import MemberState
 
 if TYPE_CHECKING:
@@ -55,7 +56,9 @@ def _describe_state(check: Watchdog) -> Row:
     if status.state is MemberState.JOINING:
         reason = check.join_problem() or "it listens, and has not begun to join"
     elif status.state is MemberState.EVICTED:
-        reason = check.join_problem() or reason
+        reason = check.join_problem() or check.feed.conditions.delay or reason
+    elif reason == check.feed.conditions.blocked:
+        reason = check.feed.conditions.blocked  # the status has only its text
     return {
         "endpoint": str(check.driver.transport.me),
         "node_id": str((check.driver.restored or node).member.node_id),
@@ -72,6 +75,7 @@ def _describe_state(check: Watchdog) -> Row:
         "state": status.state.value,
         "ready": status.is_ready,
         "reason": reason,
+        "causes": sorted(cause.name.lower() for cause in get_causes(reason)),
         "founding_problem": check.feed.conditions.founding_problem,
         "loopback_problem": check.feed.conditions.problems.get("loopback"),
         "hung": status.hung,

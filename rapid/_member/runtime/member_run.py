@@ -341,7 +341,7 @@ class MemberRun:
             self.lease.on_renewed(event)
             return
         if isinstance(event, Evicted):
-            event = replace(event, reason=self._feed.conditions.delay or "")
+            event = replace(event, reason=str(self._feed.conditions.delay or ""))
         before = self._translator.view
         change = self._translator.change(event)
         if isinstance(change, ViewChange | ViewGap):

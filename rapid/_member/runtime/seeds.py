@@ -19,9 +19,10 @@ from rapid._member.runtime.own_host import Listener, is_local, is_own_name
 from rapid._member.runtime.own_host import is_wildcard as is_wildcard
 from rapid._member.runtime.services.clock import clock
 from rapid._member.transport import resolver
-from rapid._member.transport.resolver import ABOUT_NAME, LookUp, explain_delay, explained, is_address
+from rapid._member.transport.resolver import LookUp, explain_delay, explained, is_address
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint, as_endpoint
+from rapid.protocol.reasons import Cause, Reason
 from rapid.protocol.recovery import search
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.settings import Settings
@@ -139,11 +140,6 @@ def choose_reuse_time(settings: Settings, size: int, random: Random) -> float:
     return SETTLING_TIME / 2 * settings.seed_probe_interval if is_lookout else inf
 
 
-def is_lookup_error(error: str) -> bool:
-    """Return whether an error of a seed is that of the provider or of a name, and not of a connection."""
-    return error.startswith(PROVIDER) or f": {ABOUT_NAME}" in error
-
-
 def as_seeds(values: Iterable[str | Endpoint]) -> tuple[Endpoint, ...]:
     """Parse seeds. Raises :class:`EndpointError` for an address that cannot be dialled."""
     if isinstance(values, str | Endpoint):
@@ -252,7 +248,8 @@ class Discovery:
         slow = {
             seed: explain_delay(patience) for seed, at in self._dialling.items() if clock() > at + patience
         }
-        return slow | self._errors | ({"this member": self.loopback_problem} if self.loopback_problem else {})
+        failed: dict[str, str] = {what: Reason(why, why, Cause.LOOKUP) for what, why in self._errors.items()}
+        return slow | failed | ({"this member": self.loopback_problem} if self.loopback_problem else {})
 
     def close(self) -> None:
         """Cancel all look-ups. A thread that resolves a name ends by itself."""

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from math import ceil, inf
 from typing import TYPE_CHECKING
 
 from rapid._base.log import log
 from rapid._member.runtime import causes, reloaders
 from rapid._member.runtime.journal import REMOVALS
-from rapid._member.runtime.seeds import is_lookup_error
 from rapid._member.runtime.services.clock import clock
 from rapid._member.runtime.services.survey import find_grantor, lock_blocks
 from rapid._member.runtime.stall_watch import PAUSE
 from rapid._member.runtime.witness import find_risk
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import is_durable
-from rapid.protocol.join.contacts import CROWDED
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -29,6 +26,7 @@ from rapid.protocol.outputs import (
     Outranked,
     QuorumLost,
 )
+from rapid.protocol.reasons import Cause, Reason, combine, get_causes
 from rapid.protocol.recovery.listing import wait_for_lag
 from rapid.views.removals import main_reason
 from rapid.views.status import MemberState
@@ -46,10 +44,6 @@ if TYPE_CHECKING:
 
 JOIN_PATIENCE = 5.0
 """Seconds after which a member that has not joined says why."""
-_IN_PROGRESS = r"seed \S+ is not in a cluster yet|cluster \w+ has not admitted this process yet($|; \S+: )"
-"""The reasons that a joiner also has when many processes start together."""
-_NO_SEED = r"no seed answered|seed \S+ (cannot be reached|does not answer)"
-"""The reasons that it also has while the list of a witness lags behind a rollout."""
 FOUNDING_PATIENCE = 10
 """The time after which survivors say why nobody replaces their cluster, in ``join_attempt_timeout``."""
 UNREACHABLE_AFTER = 8
@@ -191,9 +185,11 @@ class Watchdog:
         errors, transport = self.driver.seed_errors(), self.driver.transport
         # a seed answers on the joiner's own connection, but observers must open one to the joiner
         is_unreached = transport.stats["messages_received"] and not transport.stats["streams_accepted"]
-        if is_unreached and not errors and not reason.endswith(CROWDED):  # in a crowd, it waits for its turn
-            errors = [f"no member has connected to {transport.me}: check `advertise`, and the firewall"]
-        return causes.explain_join(reason, errors)
+        problem = causes.explain_join(reason, errors)
+        if is_unreached and not errors and Cause.CROWD not in get_causes(reason):
+            hint = f"no member has connected to {transport.me}: check `advertise`, and the firewall"
+            return combine(problem, Reason(hint, Cause.UNREACHED))
+        return problem
 
     def _tick(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
@@ -284,8 +280,14 @@ class Watchdog:
             self._lifecycle.still_without_quorum(self._explain_lost_quorum())
         elif not self.feed.journal.evictions and (problem := self.join_problem()) is not None:
             self.feed.conditions.delay = problem
-            may_lag = self.options.witness_wait is not None and re.match(_NO_SEED, problem)
-            if not (may_lag or re.match(_IN_PROGRESS, problem)):  # the node warns after `join_warning`
+            found = get_causes(problem)
+            # these also occur when many processes start together, or while a witness lags behind a rollout
+            is_usual = (
+                Cause.SEED_STARTING in found
+                or (Cause.ADMISSION in found and Cause.UNREACHED not in found)
+                or (Cause.SEED_ABSENT in found and self.options.witness_wait is not None)
+            )
+            if not is_usual:  # the node warns after `join_warning`
                 self._lifecycle.still_joining(JOIN_PATIENCE, problem)
 
     def check_peers(self) -> None:
@@ -352,8 +354,9 @@ class Watchdog:
             self._could_work_since = now
             is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
             self.lease.is_warming_up = is_young and not self._was_cleared
-            failures = list(filter(is_lookup_error, self.driver.seed_errors()))[: causes.NAMED]
-            return "; ".join([f"no exclusive work runs here, because {obstacle}", *failures])
+            errors = causes.list_errors(self.driver.seed_errors())
+            failures = [error for error in errors if Cause.LOOKUP in get_causes(error)][: causes.NAMED]
+            return combine(Reason(f"no exclusive work runs here, because {obstacle}", obstacle), *failures)
         self._was_cleared = True
         since = max(self._could_work_since, self.driver.stalls.pause.ended_at)
         limit = BLOCKED_AFTER * self.lease.durations.longest

@@ -16,6 +16,7 @@ from rapid._member.runtime.services.clock import clock
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import at_most
+from rapid.protocol.reasons import Cause, Reason
 from rapid.protocol.recovery.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, VALIDITY, wait_unit
 from rapid.protocol.recovery.siblings import SEARCH_VALIDITY, Sibling, SiblingSearch
 from rapid.protocol.recovery.witness import NO_DETAILS, Details
@@ -162,7 +163,7 @@ class WitnessedDiscovery(Discovery):
                 self._listed, self._lapses_at = found, asked_at + at_most(VALIDITY * self._wait)
             elif found:
                 some = ", ".join(map(str, found[:NAMED])) + ", ..." * (len(found) > NAMED)
-                self._problem = f"it lists {some}, but not this member's address {me}"
+                self._problem = Reason(f"it lists {some}, but not this member's address {me}", Cause.WITNESS)
             is_blocked = on_list(found, asked_at, self._details._replace(search=self._search))
             self._has_answered.set()
             if is_blocked and me in found and has_joined():
@@ -198,7 +199,7 @@ class WitnessedDiscovery(Discovery):
             self._search, self._search_error = SiblingSearch(began, found), None
         except Exception as error:
             self._stats[FAILED] += 1
-            self._search_error = f"{type(error).__name__}: {error}"
+            self._search_error = Reason(f"{type(error).__name__}: {error}", Cause.LOOKUP)
             return
         await asyncio.sleep(began + SEARCH_VALIDITY * self._wait / 2 - clock())
 

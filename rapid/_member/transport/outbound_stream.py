@@ -209,7 +209,8 @@ class OutboundStream(Stream):
         """Fail because of an error on this machine, before anything was sent."""
         if _out_of_descriptors(error):
             self._host.out_of_descriptors()
-        self._fail(None, str(getattr(error, "strerror", None) or error))
+        problem = error.reason if isinstance(error, UnresolvedError) else None
+        self._fail(None, str(getattr(error, "strerror", None) or error), problem)
 
     def _fail(self, code: grpc.StatusCode | None, details: str, problem: str | None = None) -> None:
         if self.closed:
@@ -236,6 +237,10 @@ class OutboundStream(Stream):
 class UnresolvedError(OSError):
     """The name of a host has no address, or could not be resolved in time."""
 
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
+
 
 async def resolve(resolver: Resolver, host: str, seconds: float) -> tuple[str, ...]:
     """Return the addresses of a host. Raises :class:`UnresolvedError`, or OSError without descriptors."""
@@ -251,7 +256,7 @@ async def resolve(resolver: Resolver, host: str, seconds: float) -> tuple[str, .
             raise
         raise UnresolvedError(explained(error)) from error
     if not addresses:
-        raise UnresolvedError("its name does not resolve: it has no address")
+        raise UnresolvedError(explained(OSError("it has no address")))
     return addresses
 
 
@@ -279,4 +284,4 @@ def explain(details: str) -> str:
     if "execute_batch" in details:
         # when a write fails because the stream has ended, grpc.aio does not report the reason
         return "the stream broke"
-    return "connection refused" if "onnection refused" in details else details or "closed by the peer"
+    return REFUSED if "onnection refused" in details else details or "closed by the peer"

@@ -6,14 +6,16 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from rapid._base.log import log
-from rapid._member.transport.handshake import CLOSED, is_tls_mismatch
+from rapid._member.transport.handshake import CLOSED, REFUSED, is_tls_mismatch
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
-from rapid.protocol.admission.joiner_probes import REASONS
+from rapid.protocol.frozen_texts import REASONS
 from rapid.protocol.messages import JoinerUnreachable, JoinReply, JoinStatus, Message
+from rapid.protocol.reasons import get_causes
 
 STOPPED = "it was stopped in good order"
-"""The details of the status with which a durable member ends its peers' streams. The peers compare them."""
+"""The details of the status with which a durable member ends its peers' streams. Frozen: peers compare
+them."""
 PEERS_LIMIT = 1024
 """The most peers whose failures are remembered."""
 FORGET_AFTER = 30.0
@@ -38,9 +40,9 @@ _PLAIN = {
 def simplify(reason: str) -> str:
     """Return a short reason for a failed connection, or the given one if none fits."""
     text = reason.lower()
-    return (
-        reason if "tls" in text else next((plain for sign, plain in _PLAIN.items() if sign in text), reason)
-    )
+    if get_causes(reason) or "tls" in text:
+        return reason
+    return next((plain for sign, plain in _PLAIN.items() if sign in text), reason)
 
 
 class Outage(NamedTuple):
@@ -69,7 +71,7 @@ class Outages:
             self._stops[peer] = self._clock()
         elif is_tls_mismatch(reason):
             self._extend(self._mismatches, peer, reason)
-        elif reason in ("connection refused", CLOSED):
+        elif reason in (REFUSED, CLOSED):
             self._mismatches.pop(peer, None)
 
     def reached(self, peer: Endpoint) -> None:

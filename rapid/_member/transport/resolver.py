@@ -15,6 +15,7 @@ from ipaddress import ip_address
 from typing import Any
 
 from rapid._member.transport.daemon_thread import on_daemon_thread
+from rapid.protocol.reasons import Cause, Reason
 
 CACHED = 5.0
 """Seconds for which an answer is cached."""
@@ -32,9 +33,6 @@ DENIALS = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 
 LOOKUPS_DELAYED = "name_lookups_delayed"
 LOOKUPS = "name_lookups"
-ABOUT_NAME = "its name "
-"""The beginning of each reason for a failed lookup."""
-DELAYED = f"{ABOUT_NAME}was not resolved within"
 
 LookUp = Callable[[str, int], Awaitable[list[tuple[Any, ...]]]]
 """A replacement for :func:`getaddrinfo`."""
@@ -122,12 +120,14 @@ def is_address(host: str) -> bool:
 def explained(error: OSError | UnicodeError) -> str:
     """Explain to people why a name could not be resolved."""
     why = error.strerror if isinstance(error, OSError) else None
-    return f"{ABOUT_NAME}does not resolve: {why or error}"
+    return Reason(f"its name does not resolve: {why or error}", Cause.LOOKUP)
 
 
 def explain_delay(seconds: float) -> str:
     """Explain to people that a lookup takes too long."""
-    return f"{DELAYED} {round(seconds, 2):g} s"
+    return Reason(
+        f"its name was not resolved within {round(seconds, 2):g} s", Cause.LOOKUP, Cause.SLOW_LOOKUP
+    )
 
 
 def target(addresses: Sequence[str], port: int) -> str:

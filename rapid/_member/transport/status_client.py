@@ -12,11 +12,24 @@ from typing import TYPE_CHECKING
 from rapid._base.grpc_import import grpc
 from rapid._member.transport.grpc_options import call_channel_options
 from rapid._member.transport.handshake import is_tls_mismatch
-from rapid._member.transport.outbound_stream import await_greeting, explain, has_connected, resolve
+from rapid._member.transport.outbound_stream import (
+    UnresolvedError,
+    await_greeting,
+    explain,
+    has_connected,
+    resolve,
+)
 from rapid._member.transport.reachability import simplify
 from rapid._member.transport.resolver import explain_delay, is_address
-from rapid._member.transport.status_service import LISTING, NOT_A_MEMBER, STATUS_METHOD, WITH_MEMBERS
+from rapid._member.transport.status_service import (
+    LISTING,
+    NOT_A_MEMBER,
+    STATUS_METHOD,
+    TOO_MANY,
+    WITH_MEMBERS,
+)
 from rapid._member.transport.streams import ENDED
+from rapid.protocol.reasons import Cause, Reason
 
 if TYPE_CHECKING:
     from rapid._member.transport.transport import Transport
@@ -50,7 +63,7 @@ class NoStatus(Exception):
 
     def __init__(self, failure: Failure, reason: str) -> None:
         super().__init__(reason)
-        self.failure = failure
+        self.failure, self.reason = failure, reason
 
 
 async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, with_members: bool) -> bytes:
@@ -109,7 +122,9 @@ async def _request(
                     last = problem
                 except (TimeoutError, asyncio.CancelledError):
                     if last.failure is Failure.SILENT and has_connected(channel):
-                        last = NoStatus(Failure.SILENT, f"no answer within {seconds:g} s{RUNS}")
+                        last = NoStatus(
+                            Failure.SILENT, Reason(f"no answer within {seconds:g} s{RUNS}", Cause.BUSY)
+                        )
                     raise
                 finally:
                     await channel.close()
@@ -117,7 +132,8 @@ async def _request(
     except TimeoutError:
         raise last from None
     except (OSError, UnicodeError) as error:
-        raise NoStatus(Failure.SILENT, str(error)) from None
+        reason = error.reason if isinstance(error, UnresolvedError) else str(error)
+        raise NoStatus(Failure.SILENT, reason) from None
 
 
 def _is_mapped_to_loopback(host: str, addresses: Sequence[str]) -> bool:
@@ -145,7 +161,7 @@ async def _ask(
     code, details = await call.code(), str(await call.details() or "")
     if code is grpc.StatusCode.UNIMPLEMENTED:
         raise NoStatus(Failure.OLDER, "it runs 0.3.0 or an older release, which cannot be asked")
-    if code is grpc.StatusCode.RESOURCE_EXHAUSTED and "too many" in details:
+    if code is grpc.StatusCode.RESOURCE_EXHAUSTED and details == TOO_MANY:
         raise NoStatus(Failure.BUSY, details)
     if code is grpc.StatusCode.PERMISSION_DENIED and details == NOT_A_MEMBER:
         raise NoStatus(Failure.DENIED, details)

@@ -34,6 +34,8 @@ WAITING_LIMIT = 64
 WRITE_TIMEOUT = 2.0
 """Seconds that a client may leave its answer unread."""
 NOT_A_MEMBER = "it uses verify_address, so the certificate must name the host of a member"
+TOO_MANY = "too many requests for its status"
+"""The details of the two statuses with which a member refuses a request. Frozen: clients compare them."""
 
 
 class Listing(NamedTuple):
@@ -129,7 +131,7 @@ class StatusService:
                 await asyncio.sleep(REFUSAL_DELAY)
             finally:
                 self._waiting -= 1
-        await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many requests for its status")
+        await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY)
 
 
 def _names_any(context: Any, hosts: Iterable[str]) -> bool:

@@ -77,7 +77,8 @@ SKIPPED = "a large message was skipped"
 EVICTED = "closed to make room for another peer"
 """The details of the status with which a quiet stream ends."""
 DISMISSED = "closed to make room for another joiner; the request stands"
-"""The details of the status with which a seed ends the stream of a waiting joiner. Joiners compare them."""
+"""The details of the status with which a seed ends the stream of a waiting joiner. Frozen: joiners compare
+them."""
 
 Received = Callable[[list[Message], Hashable], None]
 Failed = Callable[[Endpoint, bool], None]

@@ -11,11 +11,13 @@ from math import isfinite
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from rapid._member.transport.capacity import capacity
-from rapid._member.transport.status_client import RUNS, Failure, NoStatus, ask_listing, ask_status
+from rapid._member.transport.status_client import Failure, NoStatus, ask_listing, ask_status
 from rapid._tools.agent.printable import natural
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint
 from rapid.proto.values import MEMBERS_LIMIT
+from rapid.protocol.frozen_texts import decode
+from rapid.protocol.reasons import Cause, get_causes
 
 if TYPE_CHECKING:
     from rapid._member.transport.transport import Transport
@@ -49,7 +51,7 @@ _SHAPE: dict[str, Any] = {
     **dict.fromkeys(("cluster_id", "digest", "reason", "outranked_by", "admin"), _TEXT),
     **dict.fromkeys(("version", "size", "voters"), (int, type(None))),
     **dict.fromkeys(("votes", "ready", "hung", "work_blocked", "network_degraded"), bool),
-    **{key: [str] for key in ("missing_voters", "seats", "seeds", "other_clusters", "omitted")},
+    **{key: [str] for key in ("missing_voters", "seats", "seeds", "other_clusters", "omitted", "causes")},
     "uptime": _NUMBER,
     "view_age": (*_NUMBER, type(None)),
     "unreachable": [{"endpoint": str, "seconds": _NUMBER, "reason": str, "calls_in": bool}],
@@ -137,6 +139,10 @@ async def list_members(transport: Transport, peer: Endpoint, seconds: float) -> 
 def _parse_report(answer: bytes) -> Report:
     with suppress(ValueError, RecursionError, OverflowError):
         report: Report = json.loads(answer)
+        if isinstance(report, dict) and "causes" not in report:  # up to 0.8.0
+            report["causes"] = sorted(
+                cause.name.lower() for cause in decode(str(report.get("reason"))).causes
+            )
         if _fits(report, _SHAPE) and _fits(report.setdefault("members", []), [str]):
             of_view = [
                 report[key] for key in ("cluster_id", "digest", "version", "size", "voters", "view_age")
@@ -218,7 +224,7 @@ class _Inquiry:
             try:
                 report = await self._outwait_write(endpoint, members)
             except NoStatus as problem:
-                answer.failure, answer.error = problem.failure, str(problem)
+                answer.failure, answer.error = problem.failure, problem.reason
                 return
             view = report["digest"], report["state"] in IN_VIEW
             is_new = view not in self._listed
@@ -244,7 +250,9 @@ class _Inquiry:
             return await ask_member(self._transport, endpoint, self._seconds, members=members)
         except NoStatus as problem:
             reports = (answer.report for answer in self.answers.values() if answer.report)
-            if not (str(problem).endswith(RUNS) and any(report["durable"] for report in reports)):
+            if not (
+                Cause.BUSY in get_causes(problem.reason) and any(report["durable"] for report in reports)
+            ):
                 raise
         return await ask_member(self._transport, endpoint, WRITE_PATIENCE * self._seconds, members=members)
 

@@ -18,7 +18,6 @@ from rapid.protocol.admission import replies
 from rapid.protocol.admission.bulk_join import BulkJoin
 from rapid.protocol.admission.join_relay import JoinRelay, RelayedJoiner
 from rapid.protocol.admission.joiner_probes import (
-    REASONS,
     CheckJoiner,
     Joiner,
     JoinerProbes,
@@ -29,6 +28,7 @@ from rapid.protocol.admission.joiner_probes import (
 )
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.frozen_texts import MISMATCH, REASONS
 from rapid.protocol.messages import (
     Admitted,
     JoinerUnreachable,
@@ -180,7 +180,7 @@ class JoinHandler:
             self._outbox.reject(f"join_with_other_{name.replace(' ', '_')}", request.sender)
             if request.sender in mine and theirs == self._context.former_cluster:
                 return  # the two have set out for each other's cluster, and its attempt ends by itself
-            detail = f"its {name} is {theirs}, this cluster's is {ours}"
+            detail = MISMATCH.format(name, theirs, ours)
             self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, detail, request.attempt)
             return
         if (conflict := level_conflict(mine, Member(request.sender, request.node_id))) is not None:

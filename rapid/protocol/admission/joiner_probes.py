@@ -18,12 +18,6 @@ PROBED = 256
 """The maximum number of joiners probed at once. Anyone may ask to join, and each probe needs a connection."""
 ROOM = 32 * 1024 * 1024
 """The memory budget for joiners, in bytes: 16,000 joiners, or 10,000 with 1 kB of metadata each."""
-REASONS = {
-    AlertReason.SILENT: "its probes went unanswered",
-    AlertReason.REFUSED: "its host refused the connection",
-    AlertReason.UNHEALTHY: "the application's health check finds it unhealthy",
-}
-"""The text that tells a joiner why an observer rejected it. Other releases may send other reasons."""
 
 
 class Joiner:

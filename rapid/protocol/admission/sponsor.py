@@ -9,7 +9,6 @@ from rapid.overlay import memory_size
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.cohort import HEIGHT, Cohort, Ward
 from rapid.protocol.admission.joiner_probes import (
-    REASONS,
     CheckJoiner,
     JoinerProbes,
     ProbeJoiner,
@@ -18,6 +17,7 @@ from rapid.protocol.admission.joiner_probes import (
     Verified,
 )
 from rapid.protocol.context import Context
+from rapid.protocol.frozen_texts import REASONS
 from rapid.protocol.messages import JOINERS_LIMIT, Joiners, JoinReply, JoinStatus
 
 MESSAGE_ROOM = 48 * 1024

@@ -8,8 +8,10 @@ from typing import NamedTuple
 
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.frozen_texts import decode
 from rapid.protocol.join.seed_answers import Answer, SeedAnswers
 from rapid.protocol.messages import JoinReply, JoinRequest, JoinStatus
+from rapid.protocol.reasons import Cause, Reason
 from rapid.settings import Settings
 
 NAMED_LIMIT = 256
@@ -18,8 +20,6 @@ CLUSTER_MEMORY = 10
 """How long a process refrains from founding after hearing of a cluster, in ``join_attempt_timeout``."""
 TRUSTED_LIMIT = 3
 """The maximum number of probing members to ask besides the seeds, and of remembered clusters."""
-CROWDED = "processes are waiting to join there"
-"""The end of the reason for waiting at a busy seed."""
 
 
 class TrustedClusters(NamedTuple):
@@ -276,7 +276,7 @@ class Contacts:
             problems += f"; {me.endpoint} is a seed, but founds no cluster since it does not vote"
         if refusals := self._refusals():
             problems += f": {me.endpoint} was refused by its observers {refusals}"
-        return problems
+        return Reason(problems, *map(decode, self.refused_by.values()))
 
     def _refusals(self) -> str:
         """Describe the observers that refused this process, grouped by reason; empty if there are none."""
@@ -297,8 +297,9 @@ def not_admitted(reply: JoinReply, me: Endpoint) -> str:
         )
     elif held and reply.sender != me:
         held += "; it stays one if too few voters answer, or if two processes advertise that address"
-    crowd = f"; {reply.sender}: {reply.crowd} {CROWDED}" if reply.crowd else ""
-    return f"cluster {reply.cluster_id} has not admitted this process yet{held}{lost}{crowd}"
+    crowd = f"; {reply.sender}: {reply.crowd} processes are waiting to join there" if reply.crowd else ""
+    text = f"cluster {reply.cluster_id} has not admitted this process yet{held}{lost}{crowd}"
+    return Reason(text, None if held or lost else Cause.ADMISSION, Cause.CROWD if crowd else None)
 
 
 def _count_hosts(others: Sequence[Endpoint], own: Sequence[Endpoint]) -> int:

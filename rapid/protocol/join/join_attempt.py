@@ -28,6 +28,7 @@ from rapid.protocol.messages import (
     Restarted,
 )
 from rapid.protocol.outputs import Discover
+from rapid.protocol.reasons import Cause, Reason, combine
 from rapid.protocol.recovery.roll_call import RollCall
 
 OBSERVE_ATTEMPTS = 3
@@ -87,7 +88,7 @@ class JoinAttempt:
         self._target: Target | None = None
         self._relay: Endpoint | None = None
         """The member that forwards the request to the observers."""
-        self._last_problem = "no seed answered"
+        self._last_problem: str = Reason("no seed answered", Cause.SEED_ABSENT)
         self._admission_problem = ""
         """Why a cluster has not admitted this process. While a seed is a member, that explains the most."""
         self._refusal: str | None = None
@@ -153,7 +154,7 @@ class JoinAttempt:
         if self._asking.awaits(endpoint):
             self._asking.cancel(endpoint)
             self._timeouts.on_heard()
-            self._last_problem = f"seed {endpoint} cannot be reached"
+            self._last_problem = Reason(f"seed {endpoint} cannot be reached", Cause.SEED_ABSENT)
             self._ask_next_now(now)
         if endpoint == self._relay:
             self._relay, self._phase = None, self._asking
@@ -340,7 +341,7 @@ class JoinAttempt:
     def _wait_at(self, reply: JoinReply, now: float) -> None:
         """Stay with a seed that is joining itself."""
         if isinstance(self._phase_at(now), Asking):
-            self._last_problem = f"seed {reply.sender} is not in a cluster yet"
+            self._last_problem = Reason(f"seed {reply.sender} is not in a cluster yet", Cause.SEED_STARTING)
             self._relay = reply.sender
             self._asking.round.put_first(reply.sender)
             self._enter(Waiting(now + self._timeouts.wait_in_crowd(0.0, reply.crowd)), now)
@@ -388,7 +389,7 @@ class JoinAttempt:
 
         A process that was evicted names members of its former cluster, and this one asks them as well.
         """
-        self._last_problem = f"seed {reply.sender} is not in a cluster yet"
+        self._last_problem = Reason(f"seed {reply.sender} is not in a cluster yet", Cause.SEED_STARTING)
         if self.former is not None and asked is not None and asked.seed == reply.sender:
             self.former.record_outsider(reply.sender, reply.node_id)
         self._asking.round.add(reply.observers)
@@ -442,7 +443,7 @@ class JoinAttempt:
         asking = self._asking
         for seed in asking.expire(now):
             self._contacts.answers.record(seed, Answer.SILENT)
-            self._last_problem = f"seed {seed} does not answer"
+            self._last_problem = Reason(f"seed {seed} does not answer", Cause.SEED_ABSENT)
         if asking.round:
             self._ask_next(now)
             # seeds are few, and founding waits for their rounds
@@ -500,10 +501,15 @@ class JoinAttempt:
     @property
     def reason(self) -> str:
         """The reason why joining is taking long."""
-        admission = self._admission_problem if self._contacts.answers.select(Answer.MEMBER) else ""
-        problem = (self._refusal or admission or self._last_problem) + self._contacts.problems(self.member)
+        members, silent = map(self._contacts.answers.select, (Answer.MEMBER, Answer.SILENT))
+        problem = self._refusal or (self._admission_problem if members else "") or self._last_problem
+        more = self._contacts.problems(self.member)
+        silence = Cause.SEED_SILENT if silent and not (members or self._refusal) else None
         obstacle = self.founding.explain(self._context.now) if self._founds and not self._refusal else ""
-        return f"{problem}; {obstacle}" if obstacle else problem
+        reason = combine(Reason(problem + more, problem, more, silence), obstacle)
+        if more and Cause.CROWD not in reason.causes:  # in a crowd, observers refuse many joiners at first
+            reason.causes.pop(Cause.ADMISSION, None)
+        return reason
 
     def _end(self, outcome: Outcome) -> Outcome:
         self.due = inf

@@ -9,18 +9,20 @@ from rapid.protocol.founding_rules import Rule
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import Contacts
 from rapid.protocol.join.seed_answers import Answer
+from rapid.protocol.reasons import Cause, Reason
 
 NAMED = 3
 """The most seeds that one list names. A status report has room for 600 characters."""
-GATHERS = "this new cluster waits for"
 _NO_ANSWER = (Answer.SILENT, Answer.CLOSED)
 
 
 def explain_gathering(needed: int, missing: Sequence[Endpoint]) -> str:
     """Return why a new cluster holds back exclusive work, and the remedies."""
-    return (
-        f"{GATHERS} {max(needed, 2)} of its seeds, as the others could found a second one: start or reconnect"
-        f" {_name(missing) or 'them'}, or call force_new_cluster() here if they are down and stay down"
+    return Reason(
+        f"this new cluster waits for {max(needed, 2)} of its seeds, as the others could found a second one:"
+        f" start or reconnect {_name(missing) or 'them'}, or call force_new_cluster() here if they are down"
+        " and stay down",
+        Cause.GATHERING,
     )
 
 
@@ -46,9 +48,10 @@ def explain_no_founder(rule: Rule, contacts: Contacts, election: BootstrapElecti
     if not cause:
         return ""
     if outside := answers.select(Answer.OUTSIDE):
-        return f"the seeds that answer ({_name(outside)}) are in no working cluster; {cause}"
-    # the seeds may well run, behind a firewall or with another secret
-    return f"no seed answers; if none is running, {cause}" if contacts.next_seeds else cause
+        cause = f"the seeds that answer ({_name(outside)}) are in no working cluster; {cause}"
+    elif contacts.next_seeds:  # the seeds may well run, behind a firewall or with another secret
+        cause = f"no seed answers; if none is running, {cause}"
+    return Reason(cause, Cause.NO_FOUNDER)
 
 
 def _explain_first_seed(contacts: Contacts) -> str:

@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from enum import Enum, auto
 
 from rapid.overlay.member import Endpoint
+from rapid.protocol.frozen_texts import HESITATES as HESITATES
+from rapid.protocol.frozen_texts import decode
 from rapid.protocol.messages import JoinReply, JoinStatus
-
-HESITATES = "it has recently heard of a cluster"
-"""The detail in the reply of a process that founds no cluster for now, and votes for no founder."""
+from rapid.protocol.reasons import Cause
 
 
 class Answer(Enum):
@@ -31,7 +31,7 @@ class Answer(Enum):
     def of(cls, reply: JoinReply) -> Answer:
         if reply.status not in (JoinStatus.NOT_A_MEMBER, JoinStatus.GRANTED):
             return cls.MEMBER
-        return cls.HESITANT if reply.detail == HESITATES else cls.OUTSIDE
+        return cls.HESITANT if Cause.HESITATION in decode(reply.detail).causes else cls.OUTSIDE
 
 
 class SeedAnswers:

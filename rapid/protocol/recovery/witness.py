@@ -13,6 +13,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, is_durable
 from rapid.protocol.events import VotersDropped
 from rapid.protocol.messages import ProbeAck
+from rapid.protocol.reasons import Cause, Reason
 from rapid.protocol.recovery.embargo import tolerated_delay
 from rapid.protocol.recovery.lag import Lag
 from rapid.protocol.recovery.listing import VALIDITY, Listing, wait_for_lag
@@ -119,10 +120,11 @@ class Witness:
         if self._is_cleared:
             return None
         if rivals := ", ".join(map(str, self.siblings.find_rivals(now)[:NAMED])):
-            return (
+            return Reason(
                 f"the witness does not list {rivals}, where another cluster of this name may be working;"
                 " select the pods of all releases, or if that is a separate service, pass"
-                " search_namespace=False to discovery.kubernetes in both (agent: --no-search-namespace)"
+                " search_namespace=False to discovery.kubernetes in both (agent: --no-search-namespace)",
+                Cause.OTHER_RELEASE,
             )
         if self._may_resume:
             return SEARCHING

@@ -25,6 +25,7 @@ from rapid.protocol.messages import (
 )
 from rapid.protocol.outputs import JoinDelayed, Left
 from rapid.protocol.parts import Parts, State
+from rapid.protocol.reasons import Reason
 from rapid.protocol.states import Joining, Rejoining
 from rapid.protocol.transitions import close, follow_attempt, give_up
 
@@ -126,7 +127,8 @@ def wake_timeouts(parts: Parts, state: State, now: float) -> None:
     elif isinstance(state, Joining | Rejoining | Membership) and (timer := state.timer) and now >= timer.due:
         elapsed, reason = timer.elapsed(now), state.reason
         if now >= timer.ends:
-            give_up(parts, f"no cluster has admitted this process again within {elapsed:g} s: {reason}", now)
+            text = f"no cluster has admitted this process again within {elapsed:g} s: {reason}"
+            give_up(parts, Reason(text, reason), now)
         else:
             timer.on_warned(now)
             probation = state.probation if isinstance(state, Rejoining) else None

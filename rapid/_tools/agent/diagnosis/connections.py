@@ -6,11 +6,12 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from rapid._member.runtime.causes import list_some
-from rapid._member.transport.resolver import ABOUT_NAME
 from rapid._member.transport.status_client import RUNS, Failure
 from rapid._tools.agent.diagnosis.facts import Facts, Finding, format_span, list_addresses, name_some
 from rapid._tools.agent.inquiry import Answer, Report
 from rapid._tools.agent.printable import natural
+from rapid.protocol.frozen_texts import decode
+from rapid.protocol.reasons import Cause, Reason, get_causes
 
 STILL_REFUSED = 60.0
 """Seconds after its last refusal for which a joiner counts as a problem."""
@@ -102,8 +103,8 @@ def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
         has_departed = address in facts.departed and not answer.is_member and _may_have_ended(answer)
         if address not in facts.by_endpoint and not has_departed:  # the first is a wrong address
             error = answer.error or ""
-            if address in busy and answer.failure is Failure.SILENT and not error.endswith(RUNS):
-                error += RUNS  # with TLS, only its observers can tell
+            if address in busy and answer.failure is Failure.SILENT and Cause.BUSY not in get_causes(error):
+                error = Reason(error + RUNS, Cause.BUSY)  # with TLS, only its observers can tell
             groups[answer.failure, error].append(answer)
     for (failure, error), answers in groups.items():
         addresses = [answer.address for answer in answers]
@@ -113,9 +114,9 @@ def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
         elif failure is not None:
             is_odd_one = failure is Failure.TLS and facts.reports
             remedy = _OTHER_TLS_REMEDY if is_odd_one else _FAILURE_REMEDIES[failure]
-            if error.endswith(RUNS):
+            if Cause.BUSY in get_causes(error):
                 remedy = _BUSY_REMEDY
-            elif error.startswith(ABOUT_NAME):
+            elif Cause.LOOKUP in get_causes(error):
                 remedy = "Check the name, and the name servers of this machine. Or raise --timeout."
             may_pass = (
                 bool(facts.reports) and failure is not Failure.TLS and all(a.is_member for a in answers)
@@ -183,7 +184,7 @@ def find_refused_joiners(facts: Facts) -> Iterator[Finding]:
                 "Give the joiner the same setting as the cluster, or other seeds if it belongs to another"
                 " service."
             )
-        elif "health check" in last["reason"]:
+        elif Cause.UNHEALTHY in decode(last["reason"]).causes:
             remedy = "Find out why it fails the application's health check."
         elif source is not None and source != joiner.rpartition(":")[0].strip("[]"):
             text += f" It connects from {source}, but advertises {joiner}."

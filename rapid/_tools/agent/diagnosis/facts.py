@@ -9,6 +9,7 @@ from typing import NamedTuple
 from rapid._member.runtime.causes import list_some
 from rapid._member.transport.status_client import Failure
 from rapid._tools.agent.inquiry import IN_VIEW, Answer, Report
+from rapid.protocol.reasons import Cause
 
 RESTART = 120.0
 """Seconds for which a member that has left, or was stopped in good order, is not missed."""
@@ -70,6 +71,11 @@ def _collect_failures(reports: list[Report]) -> dict[str, list[Report]]:
         if False in verdicts and True not in verdicts:
             failures[address].append(max(rows, key=lambda row: row["reason"] is not None))
     return failures
+
+
+def has_cause(report: Report, *causes: Cause) -> bool:
+    """Return whether a member's ``reason`` has one of these causes."""
+    return any(cause.name.lower() in report["causes"] for cause in causes)
 
 
 def list_addresses(reports: Iterable[Report]) -> list[str]:

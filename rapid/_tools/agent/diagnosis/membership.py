@@ -6,7 +6,15 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from rapid._member.runtime.causes import NAMED, REMOVAL_REASONS, list_some
-from rapid._tools.agent.diagnosis.facts import YOUNG, Facts, Finding, format_span, list_addresses, name_some
+from rapid._tools.agent.diagnosis.facts import (
+    YOUNG,
+    Facts,
+    Finding,
+    format_span,
+    has_cause,
+    list_addresses,
+    name_some,
+)
 from rapid._tools.agent.diagnosis.remedies import (
     advise_command,
     advise_lookup,
@@ -15,6 +23,7 @@ from rapid._tools.agent.diagnosis.remedies import (
 )
 from rapid._tools.agent.inquiry import Report
 from rapid._tools.agent.printable import natural
+from rapid.protocol.reasons import Cause
 
 FLAPS = 2
 """So many failures of one address within ten minutes count as flapping."""
@@ -191,11 +200,11 @@ def find_outsiders(facts: Facts) -> Iterator[Finding]:
             remedy = (
                 "Restore the quorum first, because no process can join without it. Keep this process running."
             )
-        elif "its links must work" in reason:
+        elif has_cause(reports[0], Cause.PROBATION):
             remedy = "Repair its links or its health. It then rejoins by itself; a restart ends the wait."
-        elif reports[0]["witness"] and ("witness" in reason or REMOVAL_REASONS["starved"] in reason):
+        elif reports[0]["witness"] and has_cause(reports[0], Cause.WITNESS, Cause.STARVED):
             remedy = "Check that it can ask the platform, and that the platform lists it."
-        remedy = advise_lookup(reason) + remedy
+        remedy = advise_lookup(reports[0]) + remedy
         text = f"Outside the view, and {state}: {name_some(reports)}. The reason: {reason}."
         is_lasting = any(it["evictions"] or (it["uptime"] > YOUNG and state != "closed") for it in reports)
         addresses = list_addresses(reports)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from rapid._member.runtime.seeds import is_lookup_error
 from rapid._tools.agent.address import is_loopback
-from rapid._tools.agent.diagnosis.facts import name_some
+from rapid._tools.agent.diagnosis.facts import has_cause, name_some
 from rapid._tools.agent.inquiry import Report
+from rapid.protocol.reasons import Cause
 
 _URL = r"http://\[?(?P<host>[\w.:%-]+?)\]?:\d+/"
 _WORD = r"[\w.:%/\[\]-]+"
@@ -56,7 +56,7 @@ def advise_restart(members: Sequence[Report], seed: str) -> str:
     return f"{steps} again with {seed} as the only seed"
 
 
-def advise_lookup(reason: str) -> str:
+def advise_lookup(report: Report) -> str:
     """Return the first sentence of a remedy if a member cannot look its seeds up, and otherwise nothing."""
-    fails = any(map(is_lookup_error, reason.split("; ")))
+    fails = has_cause(report, Cause.LOOKUP)
     return "A look-up of its seeds fails, so first check its name servers or its seed provider. " * fails

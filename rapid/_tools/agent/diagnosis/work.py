@@ -7,10 +7,18 @@ from collections.abc import Iterator
 
 from rapid._member.runtime.causes import list_some
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
-from rapid._tools.agent.diagnosis.facts import YOUNG, Facts, Finding, format_span, list_addresses, name_some
+from rapid._tools.agent.diagnosis.facts import (
+    YOUNG,
+    Facts,
+    Finding,
+    format_span,
+    has_cause,
+    list_addresses,
+    name_some,
+)
 from rapid._tools.agent.diagnosis.remedies import advise_lookup, advise_new_cluster
 from rapid._tools.agent.inquiry import Report
-from rapid.protocol.join.obstacles import GATHERS
+from rapid.protocol.reasons import Cause
 
 NOTED = 0.25
 """The share of ``stuck_after`` from which a holder that keeps others waiting gets a note."""
@@ -39,16 +47,16 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
             yield Finding("work_blocked", True, f"{me}: {reason}.", "Read the log there.", [me])
         elif not (report["outranked_by"] and len(facts.clusters) > 1):
             remedy = "Repair its links to the members listed above."
-            if "another cluster of this name" in reason:
+            if has_cause(report, Cause.OTHER_RELEASE):
                 remedy = "Delete the other release. If it is a separate service, turn search_namespace off."
-            elif report["witness"] and "witness" in reason:
+            elif report["witness"] and has_cause(report, Cause.WITNESS):
                 remedy = (
                     "Check that it can ask the platform, and that the platform lists it. Delete listed"
                     " replicas that do not answer, or repair the network to them."
                 )
-            if GATHERS in reason:
+            if has_cause(report, Cause.GATHERING):
                 remedy = f"Start those seeds. If they stay down, {advise_new_cluster(facts.reports)}."
-            remedy = advise_lookup(reason) + remedy
+            remedy = advise_lookup(report) + remedy
             may_pass = bool(report["outranked_by"] or report["witness"])  # its rival, or its pod, is ending
             yield Finding("work_blocked", True, f"{me}: {reason}.", remedy, (), [me] * may_pass)
 

@@ -1,0 +1,47 @@
+"""The texts that other processes interpret, and their only decoder. Never reword them: releases mix.
+
+Replies to joiners have no field for a cause. Status reports have had none up to 0.8.0, and ``rapid status``
+of those releases searches every member's ``reason`` for the phrases below.
+"""
+
+from __future__ import annotations
+
+import re
+
+from rapid.detection.alert import AlertReason
+from rapid.protocol.reasons import Cause, Reason
+
+HESITATES = "it has recently heard of a cluster"
+"""The detail in the reply of a process that founds no cluster for now, and votes for no founder."""
+REASONS = {
+    AlertReason.SILENT: "its probes went unanswered",
+    AlertReason.REFUSED: "its host refused the connection",
+    AlertReason.UNHEALTHY: "the application's health check finds it unhealthy",
+}
+"""The text that tells a joiner why an observer rejected it. Other releases may send other reasons."""
+MISMATCH = "its {} is {}, this cluster's is {}"
+"""The detail in the reply to a joiner with another setting."""
+
+_PATTERNS = {
+    Cause.HESITATION: HESITATES,
+    Cause.UNANSWERED: REASONS[AlertReason.SILENT],
+    Cause.UNHEALTHY: REASONS[AlertReason.UNHEALTHY],
+    # in the reason of a status report
+    Cause.PROBATION: "its links must work",
+    Cause.STARVED: "it got no lease while other members did",
+    Cause.GATHERING: "this new cluster waits for",
+    Cause.WITNESS: "witness",
+    Cause.OTHER_RELEASE: "another cluster of this name",
+    Cause.LOOKUP: "(^|; )the seed provider|: its name ",
+}
+
+
+def decode(text: str) -> Reason:
+    """Return a text from another process with its causes."""
+    return Reason(text, *(cause for cause, pattern in _PATTERNS.items() if re.search(pattern, text)))
+
+
+def find_required_setting(text: str) -> str | None:
+    """Return the cluster's setting, such as ``k=10``, if a text quotes a refusal because of K, H or L."""
+    found = re.search(MISMATCH.format("([khl])", r"\d+", r"(\d+)"), text)
+    return found and f"{found[1]}={found[2]}"
