@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import islice, takewhile
@@ -82,10 +83,37 @@ class CronTicks:
         )
 
     def _iterate(self, after: int) -> Iterator[int]:
-        for found in self._search(self._expression, to_datetime(after, self._zone)):
-            # within a repeated hour the search may return a time of the first pass
-            if (tick := round(found.timestamp()) * SECOND) > after:
-                yield tick
+        start = to_datetime(after, self._zone)
+        if any(field.startswith("*") for field in self._expression.split()[:2]):
+            found = self._follow_clock(start)
+        else:  # a fixed time, which cronsim yields once even if the clock skips or repeats it
+            found = (_to_ticks(time)[0] for time in self._search(self._expression, start))
+        # within a repeated hour the search also finds times that have passed
+        return (tick for tick in found if tick > after)
+
+    def _follow_clock(self, start: datetime) -> Iterator[int]:
+        """Yield each instant at which the zone's clock shows a matching time, in order.
+
+        cronsim gets no zone here: it assumes that clocks change by whole hours, on the hour, after midnight.
+        """
+        first, second = _to_ticks(start)
+        last = start.replace(tzinfo=None) - timedelta(microseconds=second - first)  # earlier times may recur
+        repeats: deque[int] = deque()
+        for time in self._search(self._expression, last):
+            first, second = _to_ticks(time.replace(tzinfo=self._zone))
+            if first <= second:
+                while repeats and repeats[0] < first:
+                    yield repeats.popleft()
+                yield first
+                repeats += [second] if first < second else []
+                last = time
+            elif time.year > last.year + 50:  # the clock skips every match; cronsim gives up as late
+                return
+
+
+def _to_ticks(time: datetime) -> list[int]:
+    """Return both instants of a local time: ascending if the clock repeats it, descending if it skips it."""
+    return [round(time.replace(fold=fold).timestamp()) * SECOND for fold in (0, 1)]
 
 
 def read_rule(rule: str) -> Ticks | None:
