@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import sys
 from collections import Counter
 from contextlib import closing, suppress
 from ipaddress import ip_address
@@ -29,6 +30,7 @@ DETECTION_TIMEOUT = 25.0
 """The most seconds to wait for a seed with a route. It is below the time that binding may take."""
 _ANYWHERE = ("198.51.100.1", "2001:db8::1")
 """Addresses for documentation, which only a default route covers."""
+_IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC = 72, 2  # of Linux
 
 
 def as_advertised(value: object) -> Endpoint | None:
@@ -142,6 +144,9 @@ def _source_for(host: str) -> str | None:
     """Return the local address of the route to a host, or None when there is no usable one."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            if sys.platform == "linux" and ":" in host:
+                with suppress(OSError):  # by default it may choose a temporary address, which expires in days
+                    probe.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC)
             probe.connect((host, 9))  # only selects a route: nothing is sent
             source = ip_address(probe.getsockname()[0])
     except OSError:

@@ -14,6 +14,10 @@ ip link set lo up
 ip link add one type veth peer name two
 ip addr add 10.1.0.1/24 dev one && ip addr add fd01::1/64 dev one nodad && ip link set one up
 ip addr add 10.2.0.1/24 dev two && ip link set two up
+# the system prefers the temporary address that it creates beside fd02::1
+echo 0 > /proc/sys/net/ipv6/conf/two/accept_dad && echo 2 > /proc/sys/net/ipv6/conf/two/use_tempaddr
+ip addr add fd02::1/64 dev two mngtmpaddr nodad
+timeout 20 sh -c 'until ip addr show dev two temporary -tentative | grep -q fd02; do sleep 0.02; done'
 """
 PROGRAM = """
 import asyncio, json, socket, sys
@@ -60,6 +64,7 @@ CASES = [
     ("0.0.0.0:0", ["10.1.0.9:1"], "10.1.0.1"),
     ("0.0.0.0:0", ["10.2.0.9:1"], "10.2.0.1"),
     ("[::]:0", ["[fd01::9]:1"], "fd01::1"),
+    ("[::]:0", ["[fd02::9]:1"], "fd02::1"),
     ("0.0.0.0:0", ["both:1"], "10.1.0.1"),
     ("[::]:0", ["both:1"], "fd01::1"),
     ("0.0.0.0:0", ["127.0.0.1:1", "me:1", "unknown:1", "10.9.0.9:1", "peer:1"], "10.2.0.1"),
