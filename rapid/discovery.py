@@ -18,6 +18,7 @@ import os
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from inspect import iscoroutinefunction
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -72,18 +73,19 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
     Args:
         name: The name of the service, such as ``_rapid._tcp.example.org``. Without a trailing dot it is also
             tried in the search domains of this machine.
-        resolver: A dnspython resolver, for example for your own DNS server. It must answer within its
-            ``lifetime``. If the system cannot resolve a target, the member takes the addresses from the SRV
-            response or from this resolver, unless you wrap this provider in another. By default each lookup
-            uses the machine's current DNS configuration.
+        resolver: A ``dns.asyncresolver.Resolver``, for example for your own DNS server. It must answer within
+            its ``lifetime``. If the system cannot resolve a target, the member takes the addresses from the
+            SRV response or from this resolver, unless you wrap this provider in another. By default each
+            lookup uses the machine's current DNS configuration.
 
     Raises:
-        SettingsError: dnspython is not installed, or the name is not valid in the DNS.
+        SettingsError: dnspython is not installed, the name is not valid, or the resolver is synchronous.
     """
     try:
         from dns.asyncresolver import Resolver
         from dns.exception import DNSException
         from dns.name import from_text
+        from dns.resolver import Resolver as SynchronousResolver
 
         from rapid._member.runtime.srv_records import SrvRecords
     except ImportError as error:
@@ -97,6 +99,8 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
             "seeds",
             f"{name!r} is not a valid name in the DNS: {error}; give one such as _rapid._tcp.example.org",
         ) from error
+    if isinstance(resolver, SynchronousResolver) and not iscoroutinefunction(resolver.resolve):
+        raise SettingsError("resolver", "dns.resolver.Resolver is synchronous; use dns.asyncresolver instead")
     if resolver is not None:
         records = SrvRecords(wanted, resolver)
         return SrvProvider(records.list_targets, records.getaddrinfo)

@@ -15,6 +15,7 @@ from typing import Any
 import dns.message
 import dns.name
 import dns.rcode
+import dns.resolver
 import dns.rrset
 import pytest
 from dns.asyncresolver import Resolver
@@ -166,6 +167,11 @@ def test_srv_without_dnspython_says_what_to_install(monkeypatch: pytest.MonkeyPa
     monkeypatch.setitem(sys.modules, "dns.asyncresolver", None)
     with pytest.raises(rapid.SettingsError, match=r"rapid-membership\[dns\]"):
         discovery.srv("_rapid._tcp.example.org")
+
+
+def test_srv_refuses_a_synchronous_resolver_at_once() -> None:
+    with pytest.raises(rapid.SettingsError, match=r"^resolver: .*dns\.asyncresolver"):
+        discovery.srv("_rapid._tcp.example.org", resolver=dns.resolver.Resolver(configure=False))
 
 
 @pytest.mark.parametrize("name", ["a..b", "x" * 64 + ".example"])
