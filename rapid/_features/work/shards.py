@@ -23,7 +23,7 @@ from rapid.views.token import FencingToken
 from rapid.views.view import View
 
 COUNT_LIMIT = 1_000_000
-"""The most shards that a number stands for."""
+"""The most shards of one context."""
 
 
 class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with rapid.shards(...)
@@ -241,4 +241,9 @@ def _list_shards(names: Iterable[Key] | int) -> list[Key]:
     if isinstance(names, int) and not isinstance(names, bool):
         require_whole("names", names, 1, COUNT_LIMIT)
         return list(range(names))  # type: ignore[arg-type]  # with a number, the shards are int
-    return list(dict.fromkeys(checked_keys(names, "names")))  # type: ignore[arg-type]  # it refuses a bool
+    distinct: dict[Key, None] = {}
+    for shard in checked_keys(names, "names"):  # type: ignore[arg-type]  # it refuses a bool
+        distinct[shard] = None
+        if len(distinct) > COUNT_LIMIT:
+            raise SettingsError("names", f"more than {COUNT_LIMIT} shards; map keys to fewer with shard_of()")
+    return list(distinct)

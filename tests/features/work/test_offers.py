@@ -75,6 +75,7 @@ def test_a_member_that_hands_off_gets_no_items():
     [
         ("names", lambda of: rapid.shards(of, 0, forever)),
         ("names", lambda of: rapid.shards(of, True, forever)),
+        ("names", lambda of: rapid.shards(of, range(10**30), forever)),
         ("name", lambda of: rapid.shards(of, 1, forever, name=1)),
         ("even", lambda of: rapid.shards(of, 1, forever, even="no")),
         ("even", lambda of: rapid.shards(of, forever, forever, even=True)),
