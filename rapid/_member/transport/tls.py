@@ -19,6 +19,8 @@ from rapid._member.transport import secret as shared
 from rapid._member.transport.bundle import Bundle
 from rapid.errors import WITHOUT_SSL, TLSError
 
+PEM_LIMIT = 16 << 20
+"""The most bytes in a file. A bundle of all public authorities has about 250 kB."""
 Fingerprint = tuple[int, ...] | None
 Name = str | IPv4Address | IPv6Address
 """A subject alternative name. An address that is written as a DNS name does not count as one."""
@@ -303,7 +305,9 @@ def _read(tls: TLS) -> tuple[bytes, bytes, bytes]:
 def _contents(field: str, path: str | os.PathLike[str]) -> bytes:
     try:
         with open(path, "rb") as file:
-            # OpenSSL skips a byte order mark, and gRPC does not
-            return file.read().removeprefix(codecs.BOM_UTF8)
+            data = file.read(PEM_LIMIT + 1)
     except OSError as error:
         raise TLSError(field, f"{os.fspath(path)}: {error.strerror or error}") from error
+    if len(data) > PEM_LIMIT:
+        raise TLSError(field, f"{os.fspath(path)} is larger than {PEM_LIMIT >> 20} MiB; expected a PEM file")
+    return data.removeprefix(codecs.BOM_UTF8)  # OpenSSL skips a byte order mark, and gRPC does not

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
@@ -32,6 +33,7 @@ def _issued(make_key: Callable[[], Key]) -> Broken:
         ("ca: .* part of one", _cut("ca")),
         ("ca: .* is empty", lambda _, files: files["ca"].write_bytes(b"")),
         ("ca: .* holds no certificate", lambda _, files: files.update(ca=files["key"])),
+        ("ca: .* larger than 16 MiB", lambda _, files: os.truncate(files["ca"], (16 << 20) + 1)),
         ("ca: None", lambda _, files: files.update(ca=None)),
         ("certificate: ''", lambda _, files: files.update(certificate="")),
         ("certificate: .*part of one", _cut("certificate")),
