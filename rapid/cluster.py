@@ -514,8 +514,11 @@ class Cluster(Lifetime):
         Callbacks may be plain or async functions. They run one at a time, on the same event loop as for
         :meth:`subscribe`. An exception is logged and counted as ``callbacks_failed``; the call is not
         retried, and later calls still run. If a callback returns a coroutine, the coroutine is awaited. Tasks
-        and async context managers, such as connections, are not. Other awaitables, such as futures, delay
-        later calls by up to 3 s in total, and calls about the same member by up to 3 s each.
+        and async context managers, such as connections, are not. Other awaitables count as futures.
+
+        A call waits up to 3 s for the previous future of the same member, or of ``batch``; other futures
+        delay the calls by 3 s in total, or until a member with a waiting call is removed. While a future of
+        ``joined`` is still running after 3 s, no call waits for the futures of ``joined``.
 
         Closing this member stops the callbacks without calling ``removed``. A running callback gets one
         second to finish.

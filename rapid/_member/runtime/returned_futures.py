@@ -34,37 +34,54 @@ def is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
 class ReturnedFutures:
     """The running futures of one watch. Each is *settled* when it ends, or after ``FUTURE_GRACE``.
 
-    - The next call waits for a future, but all these waits share one ``FUTURE_GRACE``, until the watch has
-      caught up with the changes.
-    - A call for a member also waits for that member's own futures, so ``removed`` follows ``joined``.
-    - No call waits while a future outlasts its grace, since each member may have such a future.
+    A call waits until the previous future of its member, or of ``batch``, has settled; other futures share
+    one ``FUTURE_GRACE``, which ends early if a member with a due call is removed. While a future of
+    ``joined`` outlasts its grace, no call waits for a future of ``joined``, since each member may have one.
     """
 
     def __init__(self, feed: Feed) -> None:
         self._feed = feed
+        self._before: View | None = None
+        self._view: View | None = None
+        """The view of the due calls, which lead there from ``_before``."""
         self._waited = 0.0
-        self._unsettled: dict[Endpoint | None, dict[asyncio.Future[None], object]] = {}
-        """For each member, the notices that its futures have settled, each with its callback."""
-        self._lasting: set[asyncio.Future[Any]] = set()
+        """The seconds of the shared grace that are spent."""
+        self._previous: dict[Endpoint | None, tuple[asyncio.Future[None], bool]] = {}
+        """By member (None for ``batch``): the notice of an unsettled future, and if it is from ``joined``."""
+        self._overdue: set[asyncio.Future[Any]] = set()
+        self._overdue_joins: set[asyncio.Future[Any]] = set()
+
+    def on_view(self, view: View) -> None:
+        """Note the view to which the following calls lead."""
+        self._before, self._view = self._view, view
 
     def on_caught_up(self) -> None:
         """Give the following calls a new grace to share."""
         self._waited = 0.0
 
-    async def wait_after(self, call: Call, result: Awaitable[Any], due: Collection[Call], view: View) -> None:
-        """Wait for the result of a call, which the ``due`` calls of its view follow."""
-        future = result if asyncio.isfuture(result) else create_held_task(self._finish(call[0], result))
+    async def wait_before(self, call: Call) -> None:
+        """Wait for the previous future of a call's member, or of ``batch``."""
+        if (previous := self._previous.get(_find_key(call))) is not None:
+            settled, is_join = previous
+            if not (is_join and self._overdue_joins):
+                await asyncio.wait([settled])
+
+    async def wait_after(self, call: Call, result: Awaitable[Any], due: Collection[Call]) -> None:
+        """Spend the shared grace on the result of a call, which the ``due`` calls of its view follow."""
+        callback, argument = call
+        future = result if asyncio.isfuture(result) else create_held_task(self._finish(callback, result))
         if future.done():
-            self._check(call[0], future)
+            self._check(callback, future)
             return
-        if self._lasting:
-            self._keep(future)
+        is_join = isinstance(argument, Member) and (self._before is None or argument not in self._before)
+        if is_join and self._overdue_joins:
+            self._keep(future, is_join)
             return
-        ends = [self._follow(call, future)]
+        ends = [self._follow(call, future, is_join)]
         if self._waited >= FUTURE_GRACE:
             return
         if due:
-            ends.append(create_held_task(self._wait_for_removal(due, view)))
+            ends.append(create_held_task(self._wait_for_removal(due)))
         now = asyncio.get_running_loop().time
         began = now()
         try:
@@ -74,52 +91,45 @@ class ReturnedFutures:
             for removal in ends[1:]:
                 removal.cancel()
 
-    async def wait_before(self, call: Call, view: View) -> None:
-        """Wait for the futures of a call's member. Among its updates, these waits would add up."""
-        callback, member = call
-        if isinstance(member, Member) and not self._lasting:
-            own = self._unsettled.get(member.endpoint, {})
-            if ends := [end for end, earlier in own.items() if earlier != callback or member not in view]:
-                await asyncio.wait(ends)
-
-    def _follow(self, call: Call, future: asyncio.Future[Any]) -> asyncio.Future[None]:
+    def _follow(self, call: Call, future: asyncio.Future[Any], is_join: bool) -> asyncio.Future[None]:
         """Return a notice that a future has settled."""
-        (callback, argument), loop = call, asyncio.get_running_loop()
-        key = argument.endpoint if isinstance(argument, Member) else None
+        callback, key, loop = call[0], _find_key(call), asyncio.get_running_loop()
         settled: asyncio.Future[None] = loop.create_future()
-        own = self._unsettled.setdefault(key, {})
-        own[settled] = callback
+        self._previous[key] = settled, is_join
 
         def settle(_: object = None) -> None:
             if settled.done():
                 return
             timer.cancel()
             settled.set_result(None)
-            del own[settled]
-            if not own:
-                del self._unsettled[key]
+            if self._previous.get(key) == (settled, is_join):
+                del self._previous[key]
             if future.done():
                 self._check(callback, future)
                 return
-            if not self._lasting:
+            if not self._overdue:
                 remedy = "later calls go on; await the future in an async function, or do not return it"
                 report_slow_call(callback, FUTURE_GRACE, remedy)
-            self._keep(future)
+            self._keep(future, is_join)
 
         timer = loop.call_later(FUTURE_GRACE, settle)
         future.add_done_callback(settle)
         return settled
 
-    def _keep(self, future: asyncio.Future[Any]) -> None:
-        self._lasting.add(future)
-        future.add_done_callback(self._lasting.discard)
+    def _keep(self, future: asyncio.Future[Any], is_join: bool) -> None:
+        """Count a future as overdue until it ends."""
+        for futures in (self._overdue, self._overdue_joins) if is_join else (self._overdue,):
+            futures.add(future)
+            future.add_done_callback(futures.discard)
 
     def _check(self, callback: object, future: asyncio.Future[Any]) -> None:
         if not future.cancelled() and (error := future.exception()) is not None:
             self._feed.callback_failed(callback, error)
 
-    async def _wait_for_removal(self, due: Collection[Call], view: View) -> None:
+    async def _wait_for_removal(self, due: Collection[Call]) -> None:
         """Wait until a member with a due call is removed. The removal will wait for that call."""
+        view = self._view
+        assert view is not None, "calls are due only for a view"
 
         def lacks_one(newest: View) -> bool:
             members = (member for _, member in due if isinstance(member, Member))
@@ -135,3 +145,8 @@ class ReturnedFutures:
         _, error = await attempt(lambda: result)
         if error is not None and not isinstance(error, asyncio.CancelledError):
             self._feed.callback_failed(callback, error)
+
+
+def _find_key(call: Call) -> Endpoint | None:
+    """Return the address of a call's member, which its successor shares; None for a call of ``batch``."""
+    return call[1].endpoint if isinstance(call[1], Member) else None

@@ -22,7 +22,7 @@ from rapid._member.runtime.returned_futures import ReturnedFutures, is_operation
 from rapid._member.runtime.slow_subscribers import SLOW_CALL, Lag
 from rapid.errors import StateError
 from rapid.views.differences import Call
-from rapid.views.view import Change, View, ViewChange, ViewGap
+from rapid.views.view import Change, ViewChange, ViewGap
 
 Callback = Callable[[Change], Awaitable[None] | None]
 ListCalls = Callable[[Change], Iterable[Call]]
@@ -69,6 +69,9 @@ class _Sentinel(asyncio.Task[Any]):
     """A task that runs no callback, so its cancellation means a shutdown, unless a call has caused it.
 
     It gives way to a call that waits for it, as a callback does that awaits all other tasks.
+
+    This patches asyncio: it overrides two methods of ``Task`` to learn who cancels or awaits it, which
+    asyncio does not promise to call. The patch is frozen. Programs rely on it, but do not extend it.
     """
 
     def __init__(self, is_in_call: Callable[[], bool], ended: Callable[[_Sentinel], None]) -> None:
@@ -100,8 +103,6 @@ class Subscription:
         self._list_calls = list_calls
         self._watches = watches
         self._due: deque[Call] = deque()
-        self._view: View | None = None
-        """The view of the due calls."""
         self._futures = ReturnedFutures(feed)
         self._lag = Lag(feed, self._changes)
         self._ended = False
@@ -170,8 +171,7 @@ class Subscription:
                 if not self._due:
                     await self._take_change()
                     continue
-                if self._view is not None and self._watches is not None:
-                    await self._futures.wait_before(self._due[0], self._view)
+                await self._futures.wait_before(self._due[0])
                 if not (self._ended or await self._call(*self._due.popleft())):
                     return
         except StopAsyncIteration:
@@ -188,7 +188,7 @@ class Subscription:
             self._futures.on_caught_up()
         change = await anext(self._changes)
         if isinstance(change, ViewChange | ViewGap):
-            self._view = change.view
+            self._futures.on_view(change.view)
         self._due.extend(self._list_calls(change))
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
@@ -216,8 +216,7 @@ class Subscription:
             if warning is not None:
                 warning.cancel()
             elif result is not None and is_operation(result):
-                call = callback, argument
-                _, error = await attempt(self._futures.wait_after, call, result, self._due, self._view)
+                _, error = await attempt(self._futures.wait_after, (callback, argument), result, self._due)
             self._running = None
         if self._sentinel.is_awaited_by_call:
             if task.cancelling() and isinstance(error, asyncio.CancelledError):

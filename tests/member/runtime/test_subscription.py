@@ -204,19 +204,76 @@ async def test_short_futures_of_different_members_run_one_at_a_time(network):
     assert [step for step, _ in steps] == ["begun", "warm"] * 24
 
 
+@pytest.mark.parametrize("hanging", [None, "joined", "updated"])
+@pytest.mark.parametrize("kind", ["updated", "batch"])
 @virtual
-async def test_the_futures_of_many_updates_do_not_add_up_and_their_errors_count(network):
-    member, seen = await network.add(), []
+async def test_futures_of_one_member_or_of_batch_never_overlap_so_the_newest_view_stays(
+    network, kind, hanging
+):
+    (watcher, other), steps = await network.start(2), []
+
+    async def write(value):
+        steps.append(("begun", value))
+        await asyncio.sleep(2.9 - value / 4)  # a later write would overtake an earlier one
+        steps.append(("written", value))
+
+    def on_update(member):
+        if member.endpoint == other.endpoint:
+            return asyncio.Future() if hanging == "updated" else None
+        return asyncio.gather(write(int(member.metadata["key"]))) if kind == "updated" else None
+
+    def on_batch(change):
+        if any(one.endpoint == watcher.endpoint for one in change.updated):
+            return asyncio.gather(write(int(change.view.member(watcher.endpoint).metadata["key"])))
+        return None
+
+    watcher.watch(
+        joined=lambda _: asyncio.Future() if hanging == "joined" else None,
+        updated=on_update,
+        batch=on_batch if kind == "batch" else None,
+    )
+    await other.update(metadata={"a": "b"})
+    for value in range(8):
+        await watcher.update(metadata={"key": str(value)})
+    await network.until(lambda: len(steps) == 16)
+    assert steps == [(step, value) for value in range(8) for step in ("begun", "written")]
+
+
+@virtual
+async def test_a_future_holds_up_the_next_call_for_its_member_for_three_seconds_at_most(network):
+    member, times = await network.add(), []
+    member.watch(updated=lambda _: times.append(network.now) or asyncio.Future())
+    for value in "abc":
+        await member.update(metadata={"key": value})
+    await network.until(lambda: len(times) == 3)
+    assert [later - times[0] for later in times] == pytest.approx([0, 3, 6], abs=0.01)
+    assert len(find_warnings(network, "delays all later calls")) == 1
+
+
+@pytest.mark.parametrize("batch", [None, lambda _: None])
+@virtual
+async def test_the_futures_of_many_members_updates_do_not_add_up_and_their_errors_count(network, batch):
+    members, seen = await network.start(5), []
 
     async def fail():
-        await asyncio.sleep(2)
+        await asyncio.sleep(2.5)
         raise OSError
 
-    member.watch(updated=lambda one: seen.append(one) or asyncio.gather(fail()))
-    for value in range(10):
-        await member.update(metadata={"key": str(value)})
-    await network.until(lambda: len(seen) == 10, timeout=3)
-    await network.until(lambda: member.stats["callbacks_failed"] == 10, timeout=3)
+    members[0].watch(updated=lambda one: seen.append(network.now) or asyncio.gather(fail()), batch=batch)
+    for member in members:
+        await member.update(metadata={"a": "b"})
+    await network.until(lambda: members[0].stats["callbacks_failed"] == 5)
+    assert seen[-1] - seen[0] == pytest.approx(3, abs=0.01)
+
+
+@virtual
+async def test_futures_that_last_as_long_as_their_members_do_not_delay_their_updates(network):
+    watcher, seen = await network.add(), []
+    watcher.watch(joined=lambda _: asyncio.Future(), updated=seen.append)
+    await network.until(lambda: find_warnings(network, "delays all later calls"))
+    for _ in range(3):
+        await (await network.add()).update(metadata={"a": "b"})
+    await network.until(lambda: len(seen) == 3, timeout=0.5)
 
 
 @pytest.mark.parametrize(("pause", "warnings"), [(0.1, 1), (5.1, 0)])
