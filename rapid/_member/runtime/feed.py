@@ -186,12 +186,14 @@ class Feed:
             self._followers[reader] = None
 
     def exit(self, reader: Reader) -> None:
-        """Remove a reader, and wake those that may have waited for it."""
+        """Remove a reader. Wake the others only if it held a change back: there may be thousands."""
+        holds_back = reader in self._priority and reader.released < self.published
         self._readers.pop(reader, None)
         self._followers.pop(reader, None)
         self._priority.discard(reader)
         self._settle_priority()
-        self.wake_followers()
+        if holds_back:
+            self.wake_followers()
 
     @property
     def released(self) -> float:

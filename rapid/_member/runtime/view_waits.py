@@ -1,4 +1,4 @@
-"""Lets many tasks wait for views through one reader. A thousand readers would each wake all others."""
+"""Lets many tasks wait for views through one reader, so that a view wakes only those that it concerns."""
 
 from __future__ import annotations
 
