@@ -65,6 +65,13 @@ class ClusterCollector(Collector):
             yield family
 
 
+class _TallyCollector(ClusterCollector):
+    """Collects with counts that its creator keeps, so it needs no subscription and no event loop."""
+
+    def __init__(self, cluster: AnyCluster, tally: ChangeCounts) -> None:
+        self._cluster, self._tally, self._unsubscribe = cluster, tally, lambda: None
+
+
 class CounterCollector(Collector):
     """Collects counters such as ``cluster.stats``. Their keys are ``name`` or ``name:reason``."""
 

@@ -14,6 +14,7 @@ import pytest
 import uvicorn
 from fastapi import FastAPI
 from starlette.routing import Mount
+from structlog.testing import capture_logs
 
 import rapid
 from rapid import Cluster, Settings, blocking
@@ -283,3 +284,22 @@ async def test_a_command_with_an_unknown_path_acts_on_no_member(command, monkeyp
         assert str(a.endpoint) in (await command(f"{url}/members", "members"))[1]
         assert (await command(f"{url}/b/members", "leave"))[0] == 0
         assert (a.status.is_ready, b.status.is_ready) == (True, False)
+
+
+@pytest.mark.parametrize("how", ["served", "mounted"])
+def test_a_member_outlives_its_admin_quietly_and_its_changes_are_still_counted(how):
+    pytest.importorskip("prometheus_client")
+
+    def read_metrics(url):
+        with urlopen(f"{url.rstrip('/')}/metrics", timeout=30) as response:
+            return response.read().decode()
+
+    async def scrape(member):
+        async with Admin(member).serve(ANY) if how == "served" else mounted(Admin(member)) as url:
+            return await asyncio.to_thread(read_metrics, url)
+
+    with capture_logs() as logs, blocking.Cluster(ANY, settings=LOCAL) as member:
+        assert "\nrapid_view_changes_total 0.0\n" in asyncio.run(scrape(member))
+        member.update(metadata={"a": "b"})
+        assert "\nrapid_view_changes_total 1.0\n" in asyncio.run(scrape(member))
+    assert not [entry for entry in logs if "subscription" in entry["event"]]
