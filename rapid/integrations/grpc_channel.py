@@ -20,8 +20,8 @@ from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
 from rapid.integrations.grpc_calls import KINDS, Backend, NoBackendError, NoBackendRpcError, ProxyCall
-from rapid.integrations.services import service_address
-from rapid.overlay.member import LEVEL_0_5, Member
+from rapid.integrations.services import LoopbackCheck, service_address
+from rapid.overlay.member import LEVEL_0_5, Endpoint, Member
 from rapid.views.hashing import HashRing, RingKey
 from rapid.views.view import Change, View
 
@@ -38,8 +38,8 @@ _OPTIONS = ("timeout", "metadata", "credentials", "wait_for_ready", "compression
 def target(member: Member, key: str) -> str | None:
     """Return the address of a member's service, as ``host:port``, from its metadata under ``key``.
 
-    The metadata has either a port on the member's own host, or ``host:port``. Returns None when it is missing
-    or invalid.
+    The metadata has ``host:port``, or only a port. A port alone or a wildcard, as in ``[::]:50051``, means
+    the member's own host. Returns None when the value is missing or invalid.
     """
     found = service_address(member, key)
     return None if found is None else str(found)
@@ -250,6 +250,7 @@ class FollowingChannel(_ChannelMethods):
         self._grace = grace
         self._providers: _Providers | None = None
         self._channels: dict[str, Backend] = {}
+        self._loopback = LoopbackCheck()
         self._turn = 0
         self._closing: dict[Backend, asyncio.Task[None]] = {}
         """Channels to removed members, which close after ``grace`` seconds."""
@@ -376,6 +377,8 @@ class FollowingChannel(_ChannelMethods):
 
     def _follow(self, view: View) -> _Providers:
         served = _Providers(view, _find_providers(view, self._key, self._role, self._where))
+        for member, address in served.everyone.items():
+            self._loopback.check(member, self._key, Endpoint.parse(address).host, self._cluster.endpoint)
         # a member that is sick or only fails `where` keeps its channel, and finishes its calls
         for gone in self._channels.keys() - set(_find_providers(view, self._key, self._role).values()):
             channel = self._channels.pop(gone)

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import re
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from logging import WARNING
+
+from rapid._base.log import log
 from rapid.overlay.member import Endpoint, Member
+
+_URL_HOST = re.compile(r"(?<=://)(\[[^]]*\]|[^:/?#]*)")
 
 
 def service_address(member: Member, key: str) -> Endpoint | None:
-    """Return the address under ``key``: a port on the member's own host, or ``host:port``.
+    """Return the address under ``key``: ``host:port``, or a port or a wildcard for the member's own host.
 
     Returns None when the value is missing or invalid, so that one member cannot hide the others.
     """
@@ -15,4 +22,55 @@ def service_address(member: Member, key: str) -> Endpoint | None:
         found = Endpoint.parse(text) if ":" in text else Endpoint.checked(member.endpoint.host, int(text))
     except ValueError:
         return None
+    if _is_wildcard(found.host):  # a connection to it would reach the caller's host
+        found = Endpoint(member.endpoint.host, found.port)
     return found if found.port else None
+
+
+def service_url(member: Member, key: str) -> str:
+    """Return the URL under ``key``, or "". A wildcard in it is replaced by the member's own host."""
+    url, own = member.metadata.get(key, ""), member.endpoint.host
+    if not _is_wildcard(find_url_host(url)):
+        return url
+    return _URL_HOST.sub(lambda _: f"[{own}]" if ":" in own else own, url, count=1)
+
+
+def find_url_host(url: str) -> str:
+    """Return the host of a URL without brackets, or "" if it has none."""
+    return found[0].strip("[]") if (found := _URL_HOST.search(url)) else ""
+
+
+class LoopbackCheck:
+    """Warns once if a member on another host publishes a loopback address, which leads to the wrong host."""
+
+    def __init__(self) -> None:
+        self._has_warned = False
+
+    def check(self, member: Member, key: str, host: str, me: Endpoint) -> None:
+        """Check the ``host`` that a member publishes under ``key``, for use by the member at ``me``."""
+        home = member.endpoint.host
+        if not self._has_warned and home != me.host and _is_loopback(host) and not _is_loopback(home):
+            self._has_warned = True
+            log.report(
+                WARNING,
+                "a member on another host publishes a loopback address",
+                member=str(member.endpoint),
+                key=key,
+                address=member.metadata[key],
+                remedy="listen on an address that other hosts can reach, and publish that",
+            )
+
+
+def _is_wildcard(host: str) -> bool:
+    return (address := _parse(host)) is not None and address.is_unspecified
+
+
+def _is_loopback(host: str) -> bool:
+    return host.lower() == "localhost" if (address := _parse(host)) is None else address.is_loopback
+
+
+def _parse(host: str) -> IPv4Address | IPv6Address | None:
+    try:
+        return ip_address(host)
+    except ValueError:
+        return None

@@ -39,6 +39,7 @@ from rapid.errors import (
     WaitTimeout,
 )
 from rapid.integrations.health import Question, answer, problems
+from rapid.integrations.services import LoopbackCheck
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.views.lock_status import LockStatus
 from rapid.views.status import MemberState, MemberStatus
@@ -107,6 +108,7 @@ class Admin:
         self._placement = placement
         self._ask_others = ask_others
         self._work = WorkSurvey(member.survey_work, record.workers)
+        self._loopback = LoopbackCheck()
         self._streams = 0
         """The number of open event streams."""
         self._run = secrets.token_hex(4)
@@ -247,6 +249,7 @@ class Admin:
                 int(port),
                 self._member.endpoint,
                 with_sick=sick == "include",
+                loopback=self._loopback,
             )
         )
 

@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 from rapid._tools.agent.metadata import without_marks
-from rapid.integrations.services import service_address
+from rapid.integrations.services import LoopbackCheck, service_address
 from rapid.overlay.member import Endpoint
 from rapid.views.view import View
 
@@ -15,7 +15,13 @@ METRICS_KEY = "metrics"
 
 
 def scrape_targets(
-    view: View, key: str, port: int, me: Endpoint, *, with_sick: bool = False
+    view: View,
+    key: str,
+    port: int,
+    me: Endpoint,
+    *,
+    with_sick: bool = False,
+    loopback: LoopbackCheck | None = None,
 ) -> list[dict[str, Any]]:
     """Return a target group for each member; for a sick one only ``with_sick``.
 
@@ -26,6 +32,8 @@ def scrape_targets(
     groups: dict[Endpoint, dict[str, Any]] = {}
     for member in sorted(view.members, key=lambda one: (not service_address(one, key), one.endpoint != me)):
         address = service_address(member, key) or Endpoint(member.endpoint.host, port)
+        if loopback is not None:
+            loopback.check(member, key, address.host, me)
         labels = {
             "cluster_id": view.cluster_id,
             "endpoint": str(member.endpoint),

@@ -63,6 +63,7 @@ from rapid.integrations.asgi.owner import (
 from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Client, download, relay
 from rapid.integrations.asgi.tracing import Trace, find_route
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
+from rapid.integrations.services import LoopbackCheck, find_url_host, service_url
 from rapid.overlay.member import LEVEL_0_3
 
 __all__ = ["ShardMiddleware", "accepts_events"]
@@ -207,6 +208,7 @@ class ShardMiddleware:
         self._lifespan: Scope = {}
         self._block: Any = None
         self._has_warned = self._has_warned_of_events = False
+        self._loopback = LoopbackCheck()
         self._unknown = UnknownOutcomes()
         self._own_lifespan: OwnLifespan | None = None
 
@@ -487,12 +489,14 @@ class ShardMiddleware:
 
     def _location(self, owner: rapid.Member, scope: Scope) -> bytes | None:
         """Return the URL of a request at the owner's own server, or None where a redirect would not help."""
-        url, me = owner.metadata.get("url", "").rstrip("/"), self._cluster.me
+        url, me = service_url(owner, "url").rstrip("/"), self._cluster.me
         if not (self._redirect and (found := re.fullmatch(r"https?://([!-~]+)", url))):
             return None
-        is_shared = me is not None and url == me.metadata.get("url", "").rstrip("/")
-        if is_shared or found[1].lower().encode() == header(scope, b"host").lower():
+        if me is not None and _shares_url(owner, me):
             return None
+        if found[1].lower().encode() == header(scope, b"host").lower():
+            return None
+        self._loopback.check(owner, "url", find_url_host(url), self._cluster.endpoint)
         if scope["type"] == "websocket":
             if header(scope, b"origin") and owner.node_id.level >= LEVEL_0_3:
                 return None  # browsers follow no redirect of a WebSocket
@@ -520,3 +524,15 @@ class ShardMiddleware:
             log.warning(
                 "a WebSocket or a stream cannot be forwarded", peer=str(owner.endpoint), reason=reason
             )
+
+
+def _shares_url(owner: rapid.Member, me: rapid.Member) -> bool:
+    """Return whether two members publish the same ``url``, or name the same server by it.
+
+    Replicas with the same wildcard forward too: their clients may be unable to reach the members' hosts.
+    """
+    mine, theirs = (
+        {url.rstrip("/") for url in (one.metadata.get("url", ""), service_url(one, "url"))}
+        for one in (me, owner)
+    )
+    return bool(mine & theirs)

@@ -21,6 +21,7 @@ from rapid._member.runtime.services import services_of
 from rapid.integrations.asgi import ShardMiddleware, accepts_events
 from rapid.integrations.asgi.tunnels import WINDOW
 from rapid.testing import virtual
+from tests.features.work.test_leftovers import find_warnings
 
 from .test_asgi import Connection, replicas
 
@@ -312,6 +313,26 @@ async def test_a_redirect_leads_to_another_server_or_is_not_made(network):
             view = await b.cluster.update(metadata=metadata)
             await a.cluster.wait_for(predicate=lambda seen, view=view: seen.version >= view.version)
             assert await is_forwarded()
+
+
+@virtual
+async def test_a_redirect_replaces_a_wildcard_by_the_owners_host_and_warns_of_loopback(network):
+    async with replicas(network) as (a, b):
+        path, host = f"/t/{b.key}", b.cluster.endpoint.host
+
+        async def find_location(url):
+            view = await b.cluster.update(metadata={"url": url})
+            await a.cluster.wait_for(predicate=lambda seen: seen.version >= view.version)
+            answer = await connect(a, "websocket", path).next()
+            return dict(answer.get("headers", ())).get(b"location", b"").decode()
+
+        assert await find_location("http://0.0.0.0:8000") == f"ws://{host}:8000{path}"
+        await a.cluster.update(metadata={"url": "http://[::]:8000"})
+        assert not await find_location("http://[::]:8000")
+        assert not find_warnings(network, "loopback address")
+        for port in (1, 2):
+            assert await find_location(f"http://localhost:{port}") == f"ws://localhost:{port}{path}"
+        assert len(find_warnings(network, "loopback address")) == 1
 
 
 @virtual

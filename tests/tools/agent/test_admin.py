@@ -13,6 +13,7 @@ from importlib.resources import files
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from rapid import (
     BindError,
@@ -394,6 +395,17 @@ async def test_scrape_targets_for_prometheus() -> None:
             "__meta_rapid_votes": "true",
             "__meta_rapid_metadata_app_zone": "a",
         }
+
+
+async def test_a_wildcard_target_is_on_its_members_host_and_loopback_gets_one_warning() -> None:
+    stub, published = Stub(), ["0.0.0.0:9100", "0.0.0.0:9100", "[::]:9100", "127.0.0.1:9100"]
+    stub.change([member(n, metadata={"metrics": address}) for n, address in enumerate(published)])
+    with capture_logs() as logs:
+        async with stub.serving() as where:
+            for _ in range(2):
+                found = {group["targets"][0] for group in (await get(where, "/targets"))[1]}
+                assert found == {"127.0.0.1:9100", *(f"{at(n).host}:9100" for n in range(3))}
+    assert [entry["member"] for entry in logs if "loopback" in entry["event"]] == [str(at(3))]
 
 
 async def test_members_of_one_host_are_one_scrape_target() -> None:
