@@ -86,7 +86,7 @@ def _show_from_member(args: argparse.Namespace, options: dict[str, str]) -> int:
     if not report["listed"]:
         print_warning(
             f"{report['endpoint']} runs {report['release']}, which reports only addresses; for the metadata,"
-            " ask a member of 0.8.0 or later, or an agent with --admin"
+            " ask a member of 0.8.0 or later, or a running agent with --admin"
         )
     return 0
 

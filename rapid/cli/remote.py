@@ -131,9 +131,9 @@ class AgentClient:
         except (OSError, UnicodeError) as problem:
             reason = getattr(problem, "strerror", None) or problem
             raise Unreachable(
-                f"no agent answers at {self.at}: {reason}; start one with 'rapid agent"
-                " --admin', or give the address of another with --admin [HOST:]PORT. 'rapid status' needs"
-                " no agent"
+                f"no agent answers at {self.at}: {reason}; give the address of a running agent or of an"
+                " application's Admin with --admin. 'rapid members HOST:PORT' and 'rapid status HOST:PORT'"
+                " need neither: they ask any member on its own port"
             ) from None
         except IncompleteRead:
             raise Unreachable(f"the agent at {self.at} has ended") from None

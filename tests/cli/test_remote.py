@@ -307,8 +307,11 @@ def deaf() -> Iterator[Endpoint]:
 @pytest.mark.parametrize("command", TALKING)
 def test_nobody_answers(command: str, deaf: Endpoint, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([command, "--admin", str(deaf), *ARGUMENTS.get(command, [])]) == 3
-    problem = f"rapid {command}: no agent answers at {deaf}: Connection refused; start one with "
-    assert capsys.readouterr().err.startswith(problem)
+    problem = f"rapid {command}: no agent answers at {deaf}: Connection refused; "
+    error = capsys.readouterr().err
+    assert error.startswith(problem)
+    assert "'rapid members HOST:PORT'" in error
+    assert "'rapid agent" not in error, "a new member would take keys, and could lead"
 
 
 @pytest.mark.parametrize(
