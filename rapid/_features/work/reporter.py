@@ -61,10 +61,11 @@ class Reporter:
 
     # events
 
-    # Alerts that were written for 0.1.0 expect a singleton's events for shards too. Standard error needs one.
+    # Alerts that were written for 0.1.0 expect a singleton's events for shards too. Standard error needs one
+    # record, and any log needs one traceback.
 
     def failed(self, item: object, error: Exception, failures: int) -> None:
-        if self._block.job.kind == "shards":
+        if is_shard := self._block.job.kind == "shards":
             is_logged = self._report_limited(
                 ERROR,
                 "a shard failed and is run again",
@@ -76,11 +77,15 @@ class Reporter:
             if not (is_logged and log.is_configured):
                 return
         self._report_limited(
-            ERROR, "a singleton failed and is run again", singleton=item, failures=failures, exc_info=error
+            ERROR,
+            "a singleton failed and is run again",
+            singleton=item,
+            failures=failures,
+            exc_info=None if is_shard else error,
         )
 
     def failed_at_end(self, item: object, error: Exception) -> None:
-        if self._block.job.kind == "shards":
+        if is_shard := self._block.job.kind == "shards":
             is_logged = self._report_limited(
                 ERROR,
                 "a shard failed at the end of its term",
@@ -91,7 +96,10 @@ class Reporter:
             if not (is_logged and log.is_configured):
                 return
         self._report_limited(
-            ERROR, "a singleton failed at the end of its term", singleton=item, exc_info=error
+            ERROR,
+            "a singleton failed at the end of its term",
+            singleton=item,
+            exc_info=None if is_shard else error,
         )
 
     def declined(self, item: object, *, moves: bool) -> None:

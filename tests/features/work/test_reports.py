@@ -11,6 +11,7 @@ from structlog.testing import capture_logs
 import rapid
 from rapid._features.work.job import retry_pause
 from rapid._member.runtime.services.environment import MACHINE
+from rapid.testing import virtual
 from tests.support.processes import run_python
 from tests.support.waiting import until
 
@@ -171,7 +172,26 @@ async def test_failures_of_many_shards_are_all_counted_and_logged_in_part(stage)
         "a shard failed and is run again",
         "a singleton failed and is run again",  # its name in 0.1.0
     ] * 10
+    assert [bool(log.get("exc_info")) for log in logs[:-1]] == [True, False] * 10
     assert logs[-1]["records"] == 90
+
+
+@pytest.mark.parametrize("kind", ["shard", "singleton"])
+@virtual
+async def test_a_failure_at_the_end_of_a_term_has_one_traceback(network, kind, caplog):
+    member, running = await network.add(), asyncio.Event()
+
+    async def run(*_):
+        running.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise OSError("no database")
+
+    async with rapid.shards(member, 1, run) if kind == "shard" else rapid.singleton(member, run):
+        await running.wait()
+    records = [one for one in caplog.records if "at the end of its term" in one.getMessage()]
+    assert [bool(one.exc_info) for one in records] == ([True, False] if kind == "shard" else [True])
 
 
 def waits_for_a_lease(logs):
