@@ -155,7 +155,8 @@ class Network:
     ) -> Result:
         """Wait until ``condition()`` returns a true value, and return that value.
 
-        If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added to the timeout.
+        If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added to the timeout. A wait
+        that needs this extension shows a ``RuntimeWarning``, which is never raised as an error.
 
         Raises:
             WaitTimeout: That took longer than ``timeout`` seconds. The message has the state of each member.
@@ -171,6 +172,8 @@ class Network:
         if asyncio.iscoroutine(result):  # it is true whatever it would return
             result.close()
             raise SettingsError("condition", "it returned a coroutine; give a plain function")
+        if deadline is not None:
+            deadline.warn_if_stretched()
         return result
 
     def _find_damping(self) -> float:

@@ -32,6 +32,7 @@ async def await_health(
             if deadline.has_passed():
                 raise WaitTimeout(f"{problem} within {seconds:g} s: {'; '.join(problems)}")
         elif network.now >= since + steady * network.settings.probe_interval:
+            deadline.warn_if_stretched()
             return
         await asyncio.sleep(POLL)
 

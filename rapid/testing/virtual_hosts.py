@@ -151,7 +151,8 @@ class VirtualHosts(Network):
     ) -> Result:
         """Wait until ``condition()`` returns a true value, for at most ``timeout`` virtual seconds.
 
-        If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added to the timeout.
+        If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added to the timeout. A wait
+        that needs this extension shows a ``RuntimeWarning``, which is never raised as an error.
         """
         return await super().until(condition, timeout)
 

@@ -205,7 +205,8 @@ class VirtualNetwork(ConnectionFaults, Network):
             faults: The faults to inject, in place of random ones.
             recovery: Seconds after the last fault within which the victims must be ready, in one view of the
                 running members, and then stay so for three probe intervals. With 0 the call does not wait.
-                If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added.
+                If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added, as in
+                :meth:`until`.
 
         Returns:
             The faults that were injected.
