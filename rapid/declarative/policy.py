@@ -163,7 +163,7 @@ def _split(tokens: Sequence[Token]) -> Iterator[list[Token]]:
 
 
 def _statement(text: Text, tokens: Sequence[Token]) -> Statement:
-    _reject_slips(text, tokens)
+    _reject_common_mistakes(text, tokens)
     head = [token.text.upper() for token in tokens[:4]]
     if head[:2] != ["CREATE", "CONSTRAINT"] or len(head) < 4 or head[3] != "AS":
         raise text.error("expected CREATE CONSTRAINT name AS SELECT ...", tokens[0].start)
@@ -175,7 +175,7 @@ def _statement(text: Text, tokens: Sequence[Token]) -> Statement:
     return Statement(name, kind, select, None if kind is Kind.VIEW else _goal(text, tokens, at, name), text)
 
 
-def _reject_slips(text: Text, tokens: Sequence[Token]) -> None:
+def _reject_common_mistakes(text: Text, tokens: Sequence[Token]) -> None:
     """Raise a clear PolicyError for common mistakes, such as a missing semicolon or MINIMIZE."""
     for at, token in enumerate(tokens):
         if token.token_type in (TokenType.STRING, TokenType.IDENTIFIER):

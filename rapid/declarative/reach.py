@@ -15,16 +15,16 @@ from rapid.declarative.database import quoted
 from rapid.declarative.judge import sql
 from rapid.declarative.queries import Bound, Query, conjuncts, own_aggregates
 
-Doubts = Callable[[exp.Column], str | None]
+InvalidWhen = Callable[[exp.Column], str | None]
 """Returns SQL that is true if a column's value is invalid for this use; None if it is always valid."""
 
 
 class Reach:
     """Builds queries for the rows on which a policy statement may evaluate an expression, in any plan."""
 
-    def __init__(self, bound: Bound, doubts: Doubts) -> None:
+    def __init__(self, bound: Bound, invalid_when: InvalidWhen) -> None:
         self._bound = bound
-        self._doubts = doubts
+        self._invalid_when = invalid_when
         self._relations = bound.query.relations()
 
     def select(self, column: exp.Column, items: Iterable[str], condition: str) -> str | None:
@@ -59,7 +59,7 @@ class Reach:
             free = [column for column in each.find_all(exp.Column) if column.table not in own]
             needed |= dict.fromkeys(column.table for column in free)
             # a row that fails a condition only because of its bad value is not excluded
-            texts.append(" OR ".join([f"({sql(each)})", *filter(None, map(self._doubts, free))]))
+            texts.append(" OR ".join([f"({sql(each)})", *filter(None, map(self._invalid_when, free))]))
         tables = ", ".join(f"{quoted(self._relations[alias].name)} AS {alias}" for alias in needed)
         return f"{f'FROM {tables}' if tables else ''} WHERE ({') AND ('.join(texts)})"
 

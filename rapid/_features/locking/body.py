@@ -117,7 +117,9 @@ class Body:
             guard.give_up(waited)
             return
         if not before:
-            self._service.tasks.delayed(name, tasks[0], waited, f"{OPTION}; now {self.patience:g} s")
+            self._service.tasks.delayed(
+                name, tasks[0], waited, f"{OPTION}; now {self.cancellation_timeout:g} s"
+            )
         self._review_later(guard, waited, self.duration)
 
     def _give_up(self, guard: Guard, seconds: float) -> None:
@@ -152,7 +154,7 @@ class Body:
         return END_BEFORE * self.duration
 
     @property
-    def patience(self) -> float:
+    def cancellation_timeout(self) -> float:
         return max(CLEANUP_TIMEOUT, self.duration) if self._cleanup_timeout is None else self._cleanup_timeout
 
     def lapse(self) -> None:

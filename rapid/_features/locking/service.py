@@ -146,7 +146,7 @@ class Service(LockBlock):
                 future.set_result(None) if error is None else future.set_exception(error)
         self.claims.stop(_ENDED)
 
-    async def _outwait_predecessor(self) -> bool:
+    async def _wait_for_predecessor(self) -> bool:
         """Wait until an exiting context of the same name has ended. Return False if this one exits too.
 
         A cancelled exit returns early, and the application may enter the next context immediately.
@@ -163,7 +163,7 @@ class Service(LockBlock):
         """Answer the grantor's polls and be a candidate for grantor, until the context has exited."""
         services, client, claims = self.services, self.services.lease, self.claims
         views = self._views = Views(services, LOCKS_PREFIX + self._name)
-        if not await self._outwait_predecessor():
+        if not await self._wait_for_predecessor():
             return
         serve_relay(services)
         with ExitStack() as stack:

@@ -275,8 +275,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         """Return whether this member must run the tick that the schedule's record has already claimed."""
         if record.unfinished:
             return record.claim != self._job.finished
-        is_mine = self._unstarted is not None and self._unstarted.claim == record.claim
-        return is_mine and record.tick > now - self._max_lateness
+        is_own_claim = self._unstarted is not None and self._unstarted.claim == record.claim
+        return is_own_claim and record.tick > now - self._max_lateness
 
     def _find_start(self, record: Progress, now: int) -> int:
         """Return the time after which to look for due ticks: normally the record's position.
@@ -392,11 +392,11 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
                 self._report_difference(endpoint, theirs)
 
     def _report_difference(self, endpoint: Endpoint, theirs: Entered) -> None:
-        mine, other = (self._job.name, self._ticks.rule), (theirs.job, theirs.rule)
-        if other in (mine, self._reported) or endpoint == self._cluster.endpoint:
+        own, other = (self._job.name, self._ticks.rule), (theirs.job, theirs.rule)
+        if other in (own, self._reported) or endpoint == self._cluster.endpoint:
             return
         self._reported = other
-        reason = f"{endpoint} runs {theirs.job} ({theirs.rule}), and this member has {mine[0]} ({mine[1]})"
+        reason = f"{endpoint} runs {theirs.job} ({theirs.rule}), and this member has {own[0]} ({own[1]})"
         self._services.count("schedule_conflicts")
         log.report(
             WARNING, "members differ in a schedule, and only one job runs", schedule=self._name, reason=reason
@@ -405,12 +405,14 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 
     def _report_unstarted(self, record: Progress | None = None) -> None:
         """Report a tick that was claimed here but never started as missed, unless it can still run."""
-        mine, self._claimed = self._unstarted, None
-        if mine is None or mine.unfinished:
+        claimed, self._claimed = self._unstarted, None
+        if claimed is None or claimed.unfinished:
             return
-        is_taken = record is not None and record.tick == mine.tick and record.claim not in ("", mine.claim)
-        if record is None or (record.position >= mine.tick and not is_taken):
-            self._report_missed([Missed(1, mine.tick, "the lease ended before the job started")])
+        is_taken = (
+            record is not None and record.tick == claimed.tick and record.claim not in ("", claimed.claim)
+        )
+        if record is None or (record.position >= claimed.tick and not is_taken):
+            self._report_missed([Missed(1, claimed.tick, "the lease ended before the job started")])
 
     def _read(self) -> tuple[Value | None, Progress | None]:
         value = self._cluster.view.agreed_values.get(self._key)

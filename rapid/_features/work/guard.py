@@ -69,7 +69,7 @@ class Guard:
     is_closed = is_gone = is_cancelling = False
     _is_ending = False
     """Whether all of the application's functions have ended, so that only their background tasks remain."""
-    _is_stopped = _insists = _has_overrun = _is_settling = _has_held_enough = _has_taps = False
+    _is_stopped = _repeats_at_deadline = _has_overrun = _is_settling = _has_pause_expired = _has_taps = False
     _has_lapsed = False
     _deadline: asyncio.TimerHandle | None = None
     _hold_limit: asyncio.TimerHandle | None = None
@@ -120,14 +120,14 @@ class Guard:
         if self.is_over:
             self._settle_soon()
 
-    def stop(self, *, insists: bool = False) -> None:
+    def stop(self, *, repeats_at_deadline: bool = False) -> None:
         """Record that the owner is about to cancel the functions, which must end before the lease expires.
 
-        With ``insists``, a renewal extends the time for a clean-up, but a task that has swallowed the
-        cancellation is still cancelled again at the original deadline.
+        With ``repeats_at_deadline``, a renewal extends the time for a clean-up, but a task that has swallowed
+        the cancellation is still cancelled again at the original deadline.
         """
         self._is_stopped = True
-        self._insists |= insists
+        self._repeats_at_deadline |= repeats_at_deadline
         for watch in self._work.values():
             watch.is_cancelled = True
             self._tap(watch.task)
@@ -152,7 +152,7 @@ class Guard:
             self._waits[task] = ended
             task.add_done_callback(self._end_wait)
             if self._wait_limit is None:
-                seconds = self._owner.patience
+                seconds = self._owner.cancellation_timeout
                 self._wait_limit = self._loop.call_later(seconds, self.give_up, seconds)
         return ended
 
@@ -262,7 +262,7 @@ class Guard:
                 watch.cancel()
             return True
         watch = self._others[task]
-        if (watch.is_clean_up and self._work) or (self._has_held_enough and not self._is_due(watch)):
+        if (watch.is_clean_up and self._work) or (self._has_pause_expired and not self._is_due(watch)):
             return True
         watch.held_step = step
         if self._hold_limit is None:  # a clean-up may need this task
@@ -405,7 +405,7 @@ class Guard:
     def _check_deadline(self) -> None:
         if left := self._lease.remaining:  # the lease was renewed
             self._deadline = self._loop.call_later(max(left, 0.001), self._check_deadline)
-            if self._insists and not self.is_over:
+            if self._repeats_at_deadline and not self.is_over:
                 self.is_over = self.is_replaced
                 self._repeat_all()
             if self.is_over:
@@ -460,7 +460,7 @@ class Guard:
             self.close()
 
     def _end_hold(self) -> None:
-        self._has_held_enough = True
+        self._has_pause_expired = True
         for watch in self._others.values():
             self._release(watch)
 

@@ -234,10 +234,10 @@ class BlockState(Generic[Key]):
     @property
     def has_twin(self) -> bool:
         """Whether this member runs a second context with the same kind, name and items."""
-        mine = self.offer
+        offer = self.offer
         others = self.client.find_blocks(self.job.kind, self.job.name).items()
-        return mine is not None and any(
-            block is not self._holder and other.items == mine.items for block, other in others
+        return offer is not None and any(
+            block is not self._holder and other.items == offer.items for block, other in others
         )
 
 

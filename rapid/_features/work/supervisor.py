@@ -424,8 +424,8 @@ class Supervisor(Generic[Key]):
     def _begin_retiring(self, hurry: bool = False) -> None:
         if not self._retiring.done():
             settings = self.state.services.settings
-            patient = self._job.save is not None or not hurry
-            self._retiring.set_result(settings.leave_timeout if patient else settings.exit_timeout / 2)
+            waits_long = self._job.save is not None or not hurry
+            self._retiring.set_result(settings.leave_timeout if waits_long else settings.exit_timeout / 2)
 
     async def _run(self) -> None:
         """Apply view changes until the context exits; then withdraw the offer and stop all items."""
@@ -465,8 +465,8 @@ class Supervisor(Generic[Key]):
             return False
         state.offer = state.offer._replace(active=False)
         # without items the withdrawal can wait, unless other contexts of a leaving member depend on it
-        has_company = self._leaves and sum(block.offer is not None for block in self._client.blocks) > 1
-        if not (state.owned or self._ending or has_company):
+        has_other_offers = self._leaves and sum(block.offer is not None for block in self._client.blocks) > 1
+        if not (state.owned or self._ending or has_other_offers):
             return False
         announced = state.announce()
         if self._client.has_many_blocks and self._job.save is None and not self._leaves:
@@ -478,13 +478,13 @@ class Supervisor(Generic[Key]):
                 return False
             return state.view.version >= announced.result().version
 
-        def hopeless() -> bool:
+        def cannot_agree() -> bool:
             refused = announced.done() and announced.exception() is not None
             # state is worth waiting for the lease to come back
             expired = not state.has_lease and self._job.save is None
             return refused or expired or state.is_cut_off or following.done()
 
-        if not await state.changed.until(lambda: agreed() or hopeless(), clock() + seconds):
+        if not await state.changed.until(lambda: agreed() or cannot_agree(), clock() + seconds):
             log.info("exclusive work ends before others continue it", reason="the others have not agreed")
         return agreed()
 

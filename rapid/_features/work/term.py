@@ -83,7 +83,7 @@ class Term(Generic[Key]):
         self.save_ended = False
         self.serving = False
         """Whether the item accepts calls."""
-        self.horizon = -1
+        self.nested_version_limit = -1
         """After the item has moved, nested calls are served only if their chain began by this version."""
         self.draining = False
         self.in_run = False
@@ -183,26 +183,30 @@ class Term(Generic[Key]):
     def lose(self, loss: Loss) -> None:
         """Record that the item has moved away. Refuse new calls, except nested ones that a move may need."""
         if self.serving:
-            self.horizon = max([loss.last, *(origin.version for origin in self.calls.values())])
+            self.nested_version_limit = max([loss.last, *(origin.version for origin in self.calls.values())])
         self.loss, self.serving = loss, False
 
     def takes_nested(self, origin: Origin) -> bool:
         """Return whether an item that is being handed off still serves a nested call with this origin."""
-        is_due = self.started and origin.version <= self.horizon and (origin.drains or not self.draining)
+        is_due = (
+            self.started
+            and origin.version <= self.nested_version_limit
+            and (origin.drains or not self.draining)
+        )
         return is_due and self.lease.remaining > self.block.margin
 
     def _find_own_origin(self) -> Origin | None:
         """Return the origin for calls made by ``run`` or ``drain``; None except during a hand-off."""
         if self.loss is None or self.closed:
             return None
-        return Origin(max(self.horizon, self.loss.last), drains=True)
+        return Origin(max(self.nested_version_limit, self.loss.last), drains=True)
 
     def interrupt(self) -> float:
         """Cancel the item's running functions, and return the seconds within which they must end."""
         self.started = self.serving = False
         block = self.block
         if (guard := self._guard) is not None:
-            guard.stop(insists=True)  # a hand-off would wait for the whole extension
+            guard.stop(repeats_at_deadline=True)  # a hand-off would wait for the whole extension
             if guard.has_tasks:  # gather() ends before its tasks do
                 self.tasks[self.spawn(_wait_for_all(guard.expect_work))] = True
         for task in [task for task, cancelled in self.tasks.items() if not cancelled]:
@@ -242,7 +246,7 @@ class Term(Generic[Key]):
         return self.block.margin
 
     @property
-    def patience(self) -> float:
+    def cancellation_timeout(self) -> float:
         return max(self.block.job.lease, self.block.job.handoff) + PATIENCE
 
     def report_overrun(self) -> None:

@@ -155,8 +155,10 @@ class Transfers(Generic[Key]):
         if view.offering(job.kind, job.name).members:
             return await self._wait_for_view(view, loss.limit)
         # a member with an inactive offer is ending the context too
-        stayers = any(one != me and not find_offers(view, one, job.kind, job.name) for one in view.endpoints)
-        timeout = job.wait_for_successor(others_stay=stayers)
+        others_stay = any(
+            one != me and not find_offers(view, one, job.kind, job.name) for one in view.endpoints
+        )
+        timeout = job.wait_for_successor(others_stay=others_stay)
         return await self._wait_for_view(view, min(loss.limit, began + timeout))
 
     async def _deliver(self, term: Term[Key], owner: Member, view: View, deadline: float) -> Reply | _Failure:

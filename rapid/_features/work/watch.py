@@ -22,7 +22,7 @@ class Owner(Protocol):
         """The seconds that work gets to end if it is cancelled after its lease has already expired."""
 
     @property
-    def patience(self) -> float:
+    def cancellation_timeout(self) -> float:
         """The maximum time in seconds for which the owner waits for cancelled work."""
 
     def lapse(self) -> None:
