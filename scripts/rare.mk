@@ -72,7 +72,7 @@ coverage: $(VENV)/.installed-dev
 	$(BIN)/coverage json --quiet -o build/coverage/report.json
 	$(BIN)/python -m scripts.branches build/coverage/report.json
 
-# what survives is compared with scripts/mutation/known.toml
+# scripts/mutation/scopes.toml has the minimum scores
 ## small faults in the protocol core that the tests must find; MUTANTS=rapid/consensus
 mutants: $(VENV)/.installed-mutants
 	$(BIN)/python -m scripts.mutation.run --jobs $(JOBS) $(MUTANTS)
@@ -204,7 +204,7 @@ torchrun: torchrun-handler
 
 ##@ Release
 
-## the long checks and the measurements of a release, in about ten hours; it resumes; OPTIONS=--help
+## all long checks and measurements of a release, in about ten hours; OPTIONS="locks fuzz" or --help
 long-checks: $(VENV)/.installed-dev
 	$(BIN)/python -m scripts.release.long_checks $(OPTIONS)
 

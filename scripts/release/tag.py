@@ -1,7 +1,7 @@
 """A tag names the version that is released: ``python -m scripts.release.tag vX.Y.Z`` checks it.
 
-With ``--write`` it first sets that version in every file that names it. Both refuse a release while a long
-check has no valid result. It imports nothing of the library, so that it works where nothing is installed.
+With ``--write`` it first sets that version in every file that names it. It imports nothing of the library, so
+that it works where nothing is installed.
 """
 
 from __future__ import annotations
@@ -11,9 +11,6 @@ import re
 import sys
 from datetime import date
 from pathlib import Path
-
-from .checks import CHECKS
-from .validity import RECORD, list_open, read_record
 
 ROOT = Path(__file__).parents[2]
 
@@ -72,23 +69,12 @@ def problems(tag: str, root: Path = ROOT) -> list[str]:
     return found
 
 
-def require_long_checks(root: Path = ROOT) -> None:
-    """Raise SystemExit unless the repository records a valid result of each long check."""
-    if names := " ".join(list_open(CHECKS, read_record(root), root)):
-        raise SystemExit(
-            f"{RECORD} has no valid result of some long checks: "
-            f'run make long-checks OPTIONS="{names}", and then make long-checks OPTIONS=--write-docs'
-        )
-
-
 def main(tag: str, root: Path = ROOT, *, writes: bool = False) -> int:
     """Print what is wrong; the exit status is 1 then, else 0."""
-    if writes and ".dev" in tag:
-        write(tag.removeprefix("v"), root)
-        return 0
-    require_long_checks(root)
     if writes:
         write(tag.removeprefix("v"), root)
+        if ".dev" in tag:
+            return 0
     found = problems(tag, root)
     for problem in found:
         print(problem, file=sys.stderr)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 import tomllib
 from importlib.metadata import version
 from pathlib import Path
@@ -13,6 +14,7 @@ from packaging.version import Version
 import rapid
 from rapid.cli import main
 from scripts.release import tag
+from tests.support.processes import run_command
 
 ROOT = Path(__file__).parents[3]
 
@@ -65,10 +67,14 @@ def test_a_matching_tag_has_no_problems(tree: Path) -> None:
     assert tag.problems("v1.2.0", tree) == []
 
 
+def test_the_release_script_needs_nothing_installed() -> None:
+    done = run_command(sys.executable, "-S", "-m", "scripts.release.tag", "--help", cwd=ROOT)
+    assert "--write" in done.stdout
+
+
 def test_the_exit_status_shows_whether_a_tag_can_be_released(
-    tree: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    tree: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(tag, "require_long_checks", lambda _: None)  # see test_long_checks.py
     assert tag.main("v1.2.0", tree) == 0
     assert capsys.readouterr() == ("", "")
     assert tag.main("v1.2.1", tree) == 1
