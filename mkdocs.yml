@@ -88,6 +88,7 @@ nav:
       - operations/tls.md
       - operations/agent.md
       - upgrading.md
+      - upgrading-older.md
   - Reference:
       - glossary.md
       - Python API:
@@ -119,6 +120,7 @@ nav:
       - internals/ownership.md
       - internals/lock-proof.md
       - internals/verification.md
+      - internals/assumptions.md
       - internals/performance.md
       - internals/benchmarking.md
   - Project:
