@@ -242,7 +242,7 @@ class Transport:
             raise BindError(f"cannot listen on {listen}: {error}") from error
         if self.tls is None and not _is_loopback(listen.host):
             consequence = "anyone who can reach this port can join the cluster and report members as failed"
-            if os.environ.get("RAPID_SECRET") or os.environ.get("RAPID_SECRET_FILE"):
+            if "RAPID_SECRET" in os.environ or "RAPID_SECRET_FILE" in os.environ:
                 # the operator believes the port to be protected
                 consequence += "; the secret in the environment needs tls=rapid.TLS.from_environment()"
                 log.report(logging.WARNING, PLAINTEXT, listen=str(listen), consequence=consequence)

@@ -212,9 +212,14 @@ def test_no_error_quotes_a_secret(mistake):
     assert NEW[:12] not in printed
 
 
+@pytest.mark.parametrize(
+    ("variable", "value"), [("RAPID_SECRET", OLD), ("RAPID_SECRET", ""), ("RAPID_SECRET_FILE", "")]
+)
 @on_library_loop
-async def test_an_open_port_beside_a_secret_in_the_environment_says_what_is_missing(monkeypatch):
-    monkeypatch.setenv("RAPID_SECRET", OLD)
+async def test_an_open_port_beside_a_secret_in_the_environment_says_what_is_missing(
+    monkeypatch, variable, value
+):
+    monkeypatch.setenv(variable, value)
     with capture_logs() as logs:
         member = Peer()
         await member.transport.bind(Endpoint("0.0.0.0", 0))
