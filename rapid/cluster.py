@@ -557,6 +557,9 @@ class Cluster(Lifetime):
         The first item lists all keys that the member owns. An evicted member loses all keys, and gains keys
         again when it rejoins.
 
+        Only changes of owner are reported. A key that you add to ``keys`` or drop from it is neither gained
+        nor lost. To divide such a list, look up each key in ``view.ring()`` regularly instead.
+
         Each view costs two ring lookups per key, on the caller's event loop: about 20 ms for 1000 keys and
         100 members. With many keys, use :meth:`rapid.blocking.Cluster.ring_changes` in a thread.
 

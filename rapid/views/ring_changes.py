@@ -35,10 +35,10 @@ class RingChange(Generic[Key]):
     before: HashRing
     """The ring of the previous view. It is empty if this member cannot know the previous owners."""
     gained: tuple[Key, ...]
-    """Keys that this member owns now and did not own before. After views were skipped, these are all keys
-    that it owns: another member may have owned them in between."""
+    """Keys that ``ring`` assigns to this member, and the previous ring did not. After views were skipped,
+    these are all keys that it owns: another member may have owned them in between."""
     lost: tuple[Key, ...]
-    """Keys that this member owned before and does not own now."""
+    """Keys that the previous ring assigned to this member, and ``ring`` does not."""
 
     def __repr__(self) -> str:
         return f"RingChange(version={self.view.version}, {len(self.gained)} gained, {len(self.lost)} lost)"
@@ -63,7 +63,7 @@ class RingFollower(Generic[Key]):
         self._current = _UNKNOWN
 
     def follow(self, change: Change) -> RingChange[Key] | None:
-        """What this change moves; None for one that brings no view and does not evict the member."""
+        """Return the keys that this change moves, or None if it is neither a view nor an eviction."""
         match change:
             case ViewChange(view=view) | ViewGap(view=view):
                 self._view = view
