@@ -72,6 +72,8 @@ class Process:
         self._changing = threading.Lock()
         settings = rapid.Settings.lan(join_timeout=TIMEOUT, lease=LEASE)
         tls = rapid.TLS.from_environment(required=False)
+        if tls is None and not listen.startswith(("127.", "localhost:", "[::1]")):
+            logging.getLogger(__name__).warning("listening on %s without TLS: set RAPID_SECRET", listen)
         with ExitStack() as stack:
             cluster = stack.enter_context(
                 blocking.Cluster(listen, seeds=seeds, votes=votes, settings=settings, tls=tls)
