@@ -61,7 +61,7 @@ nav:
       - guides/random-faults.md
   - Divide work:
       - guides/hash-rings.md
-      - guides/rebalancing.md
+      - guides/changing-list.md
       - guides/leaders-and-shards.md
       - guides/shard-state.md
       - guides/stopping-work.md

@@ -23,7 +23,8 @@ watchers: defaultdict[str, set[asyncio.Queue[str]]] = defaultdict(set)
 
 
 def member() -> rapid.Cluster:
-    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=os.environ.get("SEEDS", "").split())
+    seeds = os.environ.get("SEEDS", "").split()
+    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="orders")
 
 
 async def restore(shard: str, state: bytes | None) -> None:

@@ -12,7 +12,8 @@ counters: dict[int, Counter[str]] = {}
 
 
 def member() -> rapid.Cluster:
-    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=os.environ.get("SEEDS", "").split())
+    seeds = os.environ.get("SEEDS", "").split()
+    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="tenants")
 
 
 async def save(shard: int) -> bytes:

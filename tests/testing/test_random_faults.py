@@ -168,7 +168,7 @@ async def test_mistakes_are_named(network) -> None:
 PLANTED = {
     "state is not saved": ("self.counts[shard] = count", "pass"),
     "no missed": (", missed=cache.clear", ""),
-    "no fencing token": ("if token < self.fences[shard]:", "if False:"),
+    "no fence": ("if fence != self.fences[shard]:", "if False:"),
 }
 
 

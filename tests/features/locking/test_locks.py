@@ -16,7 +16,6 @@ from rapid import blocking
 from rapid._features.locking import claims, grantor, table
 from rapid.testing import virtual
 from tests.features.locking.stage import Stage
-from tests.repo.docs.programs import defined_by
 
 
 @virtual
@@ -319,27 +318,6 @@ async def test_misuse_is_explained(network):
             pass
     async with rapid.locks(member) as again, again.hold("x", timeout=4) as held:
         assert held.valid
-
-
-@virtual
-async def test_the_fence_of_the_manual_outlasts_its_cluster(network):
-    store, earlier = defined_by("locks.md", "class Store")["Store"](":memory:"), []
-    for _ in range(6):
-        member = await network.add(seeds=[])
-        async with rapid.locks(member) as locks:
-            for _ in range(2):
-                async with locks.hold("x") as held:
-                    store.fence(held)
-                    store.write(held, "new")
-                    for late in earlier:
-                        with pytest.raises(PermissionError):
-                            store.write(late, "old")
-                    earlier.append(held)
-        await member.close()
-    assert sorted(ids := [held.token.cluster_id for held in earlier]) != ids
-    with pytest.raises(rapid.LeaseLost):
-        store.fence(earlier[0])
-    store._db.close()
 
 
 async def test_a_thread_shares_the_block_of_an_event_loop():

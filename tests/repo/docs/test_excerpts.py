@@ -6,7 +6,7 @@ from .blocks import ROOT, python
 
 
 @pytest.mark.parametrize(
-    ("guide", "example"), [("grpc", "grpc_replicas"), ("aiohttp", "cache"), ("rebalancing", "cache")]
+    ("guide", "example"), [("grpc", "grpc_replicas"), ("aiohttp", "cache"), ("changing-list", "scraper")]
 )
 def test_a_guide_quotes_its_example(guide, example):
     source = (ROOT / f"examples/{example}.py").read_text(encoding="utf-8")

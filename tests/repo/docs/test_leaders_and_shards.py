@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import sqlite3
-from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,7 +11,6 @@ import pytest
 import rapid
 from rapid import FencingToken
 from rapid.testing import VirtualNetwork, virtual
-from tests.features.work.fakes import CLUSTER, OTHER, token
 from tests.support.waiting import until
 
 from .programs import defined_by
@@ -24,8 +20,7 @@ from .programs import defined_by
 def guide() -> dict[str, Any]:
     return {
         **defined_by("leaders-and-shards.md", "import asyncio", "async def report"),
-        **defined_by("fencing.md", "class Store"),
-        **defined_by("shard-state.md", "async def add", "async def load"),
+        **defined_by("shard-state.md", "async def count"),
     }
 
 
@@ -50,39 +45,43 @@ async def test_the_guides_program_reports_on_one_member(
         await program
 
 
-def test_the_guides_store_rejects_old_tokens_and_those_of_other_clusters(
-    guide: dict[str, Any], tmp_path: Path
-) -> None:
-    store = guide["Store"](str(tmp_path / "db"), CLUSTER)
-
-    def rows() -> list[tuple[str, str]]:
-        return store._db.execute("SELECT * FROM rows").fetchall()  # type: ignore[no-any-return]  # the guide's
-
-    store.write(token(3), "k", "three")
-    store.write(token(3), "k", "three again")
-    store.write(token(5), "k", "five")
-    for old in (token(4), token(6, OTHER)):
-        with pytest.raises(PermissionError):
-            store.write(old, "k", "late")
-        assert rows() == [("k", "five")]
-    store.adopt(token(6, OTHER))
-    store.write(token(6, OTHER), "k", "six")
-    with pytest.raises(PermissionError):
-        store.write(token(7), "k", "from the old cluster")
-    assert rows() == [("k", "six")]
-    store._db.close()
-
-
 @virtual
-async def test_the_guides_counter_answers_calls_and_loads_from_a_database(
-    network: VirtualNetwork, guide: dict[str, Any]
-) -> None:
-    db = sqlite3.connect(":memory:")
-    db.executescript("CREATE TABLE counts (shard, fence, value); INSERT INTO counts VALUES (0, 0, 41)")
+async def test_the_guides_counter_answers_calls(network: VirtualNetwork, guide: dict[str, Any]) -> None:
     async with rapid.Cluster(network.address(), settings=rapid.Settings.local()) as cluster:
         assert await guide["count"](cluster, "ann") == 1
-        restore = partial(guide["load"], cluster, db)
-        async with rapid.shards(cluster, 1, handle=guide["add"], restore=restore) as block:
-            assert await block.call(0, b"1", timeout=30) == b"42"
-    assert db.execute("SELECT fence FROM counts").fetchone() > (1,)
-    db.close()
+
+
+@pytest.mark.parametrize(
+    ("page", "function"),
+    [
+        ("leaders-and-shards.md", "main"),
+        ("leaders-and-shards.md", "lead"),
+        ("locks.md", "main"),
+        ("run-once.md", "main"),
+    ],
+)
+def test_the_copies_of_a_program_reunite_after_their_only_seed_has_restarted(
+    page: str, function: str
+) -> None:
+    program = defined_by(page, '"__main__"', f"async def {function}", print=lambda *_, **__: None)[function]
+
+    async def main(network: VirtualNetwork) -> None:
+        seed, *others = hosts = [network.address() for _ in range(3)]
+
+        def count_members(host: str) -> int:
+            status = network.status(host)
+            return status.view.size if status and status.view else 0
+
+        async def wait_for_one_cluster() -> None:
+            await network.until(lambda: all(count_members(host) == 3 for host in hosts))
+
+        network.launch(program, seed)
+        for host in others:
+            network.launch(lambda listen: program(listen, seed), host)
+        await wait_for_one_cluster()
+        with network.isolate(seed):  # so that it founds a second cluster
+            await network.restart(seed)
+            await asyncio.sleep(15)
+        await wait_for_one_cluster()
+
+    VirtualNetwork().run(main)

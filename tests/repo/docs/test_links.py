@@ -72,9 +72,18 @@ def test_the_check_knows_anchors_in_html_and_links_in_headings(tmp_path: Path) -
     assert broken(page) == ["#d"]
 
 
-def test_the_readme_links_to_every_page_and_to_no_host() -> None:
-    linked = {target.partition("#")[0] for target in targets(ROOT / "README.md")}
-    # the index of the API links to the pages of the modules
-    pages = [page for page in PAGES if page.parent != ROOT / "docs/reference/api"]
-    assert {str(page.relative_to(ROOT)) for page in pages} - linked == {"README.md"}
-    assert [target for target in linked if "://" in target] == []
+def linked_pages(page: Path) -> set[Path]:
+    return {(page.parent / target.partition("#")[0]).resolve() for target in targets(page)} & {*PAGES}
+
+
+def test_links_lead_from_the_readme_to_every_page() -> None:
+    reached, new = set[Path](), {ROOT / "README.md"}
+    while new:
+        reached |= new
+        # the changelog's links are history, and no way to find a page
+        new = {found for page in new if page.name != "CHANGELOG.md" for found in linked_pages(page)} - reached
+    assert {*PAGES} - reached == set()
+
+
+def test_the_readme_links_to_no_host() -> None:
+    assert [target for target in targets(ROOT / "README.md") if "://" in target] == []

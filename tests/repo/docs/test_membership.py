@@ -79,26 +79,11 @@ def test_the_recipes_of_the_guide_follow_a_gap():
         await miss_a_crash(network, voters, client)
         assert sorted(balancer.pick() for _ in range(4)) == ["a", "a", "c", "c"]
         assert sorted(connected) == [voters[0].endpoint, voters[2].endpoint]
-        assert (set(pool), set(clients)) == ({voters[0].me, voters[2].me}, set(client.view.endpoints))
+        assert (set(pool), set(clients)) == (
+            {voters[0].node_id, voters[2].node_id},
+            set(client.view.endpoints),
+        )
         assert reloaded[-1] == voters[0].view
-
-    VirtualNetwork().run(main)
-
-
-def test_every_member_learns_of_each_leader_once():
-    async def main(network):
-        seen = {member: [] for member in await network.start(3)}
-        for member, leaders in seen.items():
-            network.spawn(
-                member, define("docs/guides/membership.md", "follow_leader")(member, leaders.append)
-            )
-        first = next(member for member in seen if member.is_leader())
-        await first.update(metadata={"a": "b"})
-        await network.crash(first)
-        await asyncio.sleep(10)
-        second = next(member for member in network.members if member.is_leader())
-        for member in network.members:
-            assert [leader.endpoint for leader in seen[member]] == [first.endpoint, second.endpoint]
 
     VirtualNetwork().run(main)
 

@@ -69,6 +69,7 @@ def test_the_fastapi_service_finds_the_owner_of_a_user(agent: blocking.Cluster) 
     assert "rapid_cluster_size 2.0" in metrics
 
 
+@pytest.mark.parametrize("agent", ["orders"], indirect=True)
 def test_the_fastapi_consumers_run_all_shards_beside_an_agent(agent: blocking.Cluster) -> None:
     with TestClient(import_module("examples.sharded_orders").app) as client:
         found = wait_until(lambda: (shards := client.get("/shards").json())["running"] and shards, every=0.1)
