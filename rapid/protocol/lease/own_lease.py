@@ -269,9 +269,9 @@ class OwnLease:
         self.due = now + self.duration
 
     def on_answered(self, lease: Lease, now: float) -> bool:
-        """Handle a keeper's answer. Return whether it answers a request of this epoch."""
+        """Handle a keeper's answer. Return whether this member still wants it, and asked in this epoch."""
         sent, mine = self._sent.get(lease.number), self._configuration
-        if sent is None or mine is None:
+        if sent is None or mine is None or not self.used:  # a leave would wait for the revived lease
             return False
         until = sent - lease.age + at_most(self.duration)
         if lease.sender == mine.first_voter:

@@ -446,3 +446,11 @@ def test_without_a_lease_a_retry_waits_twice_as_long_as_the_slowest_answer() -> 
     answer(own, own.ask(10.0)[1], 10.4)
     own.ask(own.until)
     assert own.due == pytest.approx(own.until + 0.8)
+
+
+def test_a_late_answer_does_not_revive_a_lease_that_was_given_up() -> None:
+    own = using()
+    _, request = own.ask(10.0)
+    own.use(False, 10.001)
+    assert not answer(own, request, 10.002)
+    assert (own.until, own.due) == (-inf, inf)
