@@ -131,7 +131,7 @@ class Monitor:
             edge = self.edges.get(endpoint)
             if edge is None or edge.subject.node_id != subject.node_id or endpoint in returned:
                 edge = Edge(subject, rings, self._make_failure_detector(), first_probe)
-                edge.starts_slowly = slow_start.is_needed(joined)
+                edge.starts_slowly = slow_start.is_needed(joined, self._settings.probe_interval)
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge
         kept = {endpoint for endpoint, edge in edges.items() if self.edges.get(endpoint) is edge}

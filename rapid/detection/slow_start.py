@@ -38,9 +38,13 @@ def stagger(spread: float, interval: float, share: float) -> float:
     return min(spread, LONGEST_DELAY * interval) + interval - share * min(spread, 2 * interval)
 
 
-def is_needed(joined: int) -> bool:
-    """Return whether a member connects to one subject at a time after so many have joined."""
-    return joined > SLOW_START
+def is_needed(joined: int, interval: float) -> bool:
+    """Return whether a member connects to one subject at a time after so many have joined.
+
+    With a long interval the first probes wait longer, so the view reaches more joiners before them. Beyond
+    twice ``SLOW_START``, the burst of connections is too large even after the view has spread.
+    """
+    return joined > SLOW_START * min(max(1.0, interval / LONGEST_INTERVAL), 2.0)
 
 
 def find_next(edges: Iterable[Edge]) -> Edge | None:

@@ -6,7 +6,9 @@ from unittest.mock import patch
 
 import pytest
 
+from rapid import Settings
 from rapid.detection import slow_start
+from rapid.simulation import Uniform, World
 from tests.detection.monitor_harness import Bench, at
 from tests.virtual.availability import tree
 from tests.virtual.availability.membership import form
@@ -131,3 +133,24 @@ def test_a_fifth_fails_in_the_instant_of_the_first_view(silent, seconds):
     world.crash(crowd[:30], silent=silent)
     world.expect_agreement(seconds)
     assert (world.newest.size, world.counts["Evicted"]) == (123, 0)
+
+
+@pytest.mark.parametrize(("interval", "joiners"), [(0.2, 500), (1.5, 500), (3, 1000), (10, 1000)])
+def test_a_longer_interval_raises_the_size_that_starts_slowly(interval, joiners):
+    assert not slow_start.is_needed(joiners, interval)
+    assert slow_start.is_needed(joiners + 1, interval)
+
+
+@pytest.mark.parametrize("voters", [5, 66])
+def test_a_kill_is_noticed_promptly_while_most_observers_have_not_connected(voters):
+    world = World(1, Settings.wan(), latency=Uniform(0.06, 0.08), trace_limit=0)
+    members = [world.add(f"m{number}:7400", votes=number < voters) for number in range(66)]
+    with patch.object(slow_start, "SLOW_START", 10):
+        world.start(members[0])
+        world.expect_agreement(60.0)
+        world.start()
+        world.expect_agreement(120.0)
+    world.run(12.0)
+    world.crash(members[40])
+    assert world.expect_agreement(120.0) < 10
+    assert world.stats()["reports_requested"]

@@ -183,7 +183,7 @@ class Convergecast:
         if now >= self._inquiry.due:
             self._inquiry.due = inf
             if root == me and self._proposed is None:
-                self._ask_observers()
+                self._inquiry.ask(self._gossip)
         self.due = self._next_timer
 
     def _take(self, entry: GossipEntry, source: Endpoint | None, now: float) -> None:
@@ -308,11 +308,6 @@ class Convergecast:
             self._carry(self._entries, others[self._detours % len(others)])
             self._detours += 1
         self._repair_at = now + self._timeout / 2 * max(self._detours, self._delays.patience(now))
-
-    def _ask_observers(self) -> None:
-        for observer, alerts in self._inquiry.list_requests().items():
-            self._context.stats["reports_requested"] += len(alerts)
-            self._gossip.send_collected(alerts, [observer])
 
     def _carry(self, entries: list[Alert | Vote], subject: Endpoint) -> None:
         self._carriers.add(subject)

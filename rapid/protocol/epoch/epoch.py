@@ -22,8 +22,9 @@ from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch import audience
 from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.epoch.alert_batch import AlertBatch
-from rapid.protocol.epoch.convergecast import Convergecast
+from rapid.protocol.epoch.convergecast import Convergecast, find_root
 from rapid.protocol.epoch.gossip import Gossip
+from rapid.protocol.epoch.inquiry import Inquiry
 from rapid.protocol.epoch.own_reports import OwnReports
 from rapid.protocol.epoch.pre_vote import PreVote
 from rapid.protocol.epoch.proposer import Proposer
@@ -93,6 +94,10 @@ class Epoch:
             self._convergecast = Convergecast(
                 context, configuration, self.detector, self.gossip, self._on_flood
             )
+        self._inquiry: Inquiry | None = None
+        """In a large cluster with few voters. Otherwise the convergecast asks, or all hear the reports."""
+        if self.votes and not configuration.all_vote and configuration.size > audience.NOTIFIED_BY_VOTERS:
+            self._inquiry = Inquiry(context, configuration, self.detector)
         self.agreement: Agreement = Agreement(
             context, configuration, self.detector, self.gossip, max_failures
         )
@@ -131,8 +136,8 @@ class Epoch:
     def _list_timers(self) -> list[Timed]:
         """Return everything that :meth:`wake` serves."""
         parts = self.batch, self.gossip, self.agreement, self._quorum_check, self._reinforcement, self._writes
-        optional = [part for part in (self._sweep, self._convergecast, self._resumption) if part is not None]
-        return [self._next_step, *parts, *self._proposer.timers, *optional]
+        optional = self._sweep, self._convergecast, self._inquiry, self._resumption
+        return [self._next_step, *parts, *self._proposer.timers, *filter(None, optional)]
 
     def inherit(self, previous: Epoch, now: float) -> None:
         """Continue the failure detection of the previous epoch, whose cut has changed no member.
@@ -415,6 +420,7 @@ class Epoch:
             self._sync_with_random_voter(now)
             self._quorum_check.update_verdict(now)
             self._advance_sweep(now)
+        self._inquire(now)
         if self._resumption is not None:
             self._resumption.wake(self.configuration, now)
         if not self._backlog:  # the other voters would propose a part of it
@@ -428,6 +434,14 @@ class Epoch:
     def _on_flood(self, now: float) -> None:
         self._proposer.on_flood(now)
         self.agreement.on_flood(now)
+
+    def _inquire(self, now: float) -> None:
+        """Ask observers for their missing reports, if this is the first voter that is not reported."""
+        if self._inquiry is not None and now >= self._inquiry.due:
+            self._inquiry.due = inf
+            is_first = find_root(self.configuration, self.detector.reported) == self._me
+            if is_first and self.agreement.proposal is None:
+                self._inquiry.ask(self.gossip)
 
     def _send_batch(self, now: float) -> None:
         alerts = self.batch.take()
@@ -453,6 +467,8 @@ class Epoch:
                 self.gossip.append(new, source, now)
             self._resend.reset()
             self._proposer.on_alert(new, now)
+            if self._inquiry is not None:
+                self._inquiry.on_alert(new, now)
             if new.reason is AlertReason.REFUSED and self.votes:
                 self._reinforcement.on_refusal(now)
             if source is not None and new.status in (Status.DOWN, Status.WITHDRAWN):

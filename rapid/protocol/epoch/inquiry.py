@@ -1,4 +1,8 @@
-"""The root's requests for the reports that it lacks; see :class:`Convergecast`."""
+"""The first voter's requests for the reports that it lacks.
+
+After a mass join, most observers of a failed member have not connected to it yet (``slow_start.py``). They
+would find the failure only in their turn, unless they are asked.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +13,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
+from rapid.protocol.epoch.gossip import Gossip
 
 LIMIT = 128
 """The most requests in one epoch, or one for two members if that is more. Each may need a connection, so a
@@ -19,7 +24,7 @@ class Inquiry:
     """Asks each observer of a failing member once, if its report has not arrived with the others.
 
     The request is another observer's alert. Its receiver probes the subject at once, and judges it as always.
-    ``due`` is the next time to call :meth:`list_requests`.
+    ``due`` is the next time to call :meth:`ask`.
     """
 
     def __init__(self, context: Context, configuration: Configuration, detector: CutDetector) -> None:
@@ -46,7 +51,13 @@ class Inquiry:
             delays = self._context.delays
             self.due = max(self._batched_at, now) + delays.lag(now) + delays.queueing
 
-    def list_requests(self) -> dict[Endpoint, list[Alert]]:
+    def ask(self, gossip: Gossip) -> None:
+        """Send the requests that are due."""
+        for observer, alerts in self._list_requests().items():
+            self._context.stats["reports_requested"] += len(alerts)
+            gossip.send_collected(alerts, [observer])
+
+    def _list_requests(self) -> dict[Endpoint, list[Alert]]:
         """Return the observers to ask now, each with an alert about the subjects in question."""
         detector = self._detector
         failing, skipped = set(detector.failing), {self._context.me, *detector.reported}

@@ -349,7 +349,7 @@ CUTS = [
     ),
     Rule(
         "The root asks for missing reports.",
-        TREE + "_ask_observers",
+        "protocol.epoch.inquiry.Inquiry.ask",
         SKIPPED,
         "half of the observers miss a kill",
         seeds=4,
