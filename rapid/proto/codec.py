@@ -204,6 +204,8 @@ def _pack_probe_ack(message: ProbeAck) -> pb.ProbeAck:
         leaseless=message.leaseless,
         elects=message.elects,
         troubled=message.troubled,
+        contact=None if message.contact is None else values.endpoint(message.contact),
+        timeout=message.timeout,
         has_claim=message.has_claim,
         examined=message.passed is not None,
         passed=message.passed,
@@ -228,6 +230,8 @@ def _unpack_probe_ack(raw: pb.ProbeAck, sender: Endpoint) -> ProbeAck:
         leaseless=raw.leaseless,
         elects=raw.elects,
         troubled=raw.troubled,
+        contact=values.read_endpoint(raw.contact) if raw.HasField("contact") else None,
+        timeout=values.read_duration(raw.timeout),
         has_claim=raw.has_claim if raw.HasField("has_claim") else None,
         passed=raw.passed if raw.examined else None,
     )
@@ -314,6 +318,7 @@ def _pack_observe_request(message: ObserveRequest) -> pb.ObserveRequest:
         version=message.version,
         relay=message.relay,
         cluster_name=message.cluster_name,
+        delegates=message.delegates,
     )
 
 
@@ -325,6 +330,7 @@ def _unpack_observe_request(raw: pb.ObserveRequest, sender: Endpoint) -> Observe
         read_version(raw.version),
         raw.relay,
         cluster_name=read_name(raw.cluster_name),
+        delegates=raw.delegates,
     )
 
 

@@ -258,7 +258,7 @@ class HoldNotice(_message.Message):
     def __init__(self, serial: _Optional[int] = ..., seconds: _Optional[float] = ..., rival: _Optional[bytes] = ..., contact: _Optional[_Union[Endpoint, _Mapping]] = ..., awaited_seeds: _Optional[int] = ...) -> None: ...
 
 class ProbeAck(_message.Message):
-    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed", "leaseless", "has_claim", "elects", "troubled")
+    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed", "leaseless", "has_claim", "elects", "troubled", "contact", "timeout")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -277,6 +277,8 @@ class ProbeAck(_message.Message):
     HAS_CLAIM_FIELD_NUMBER: _ClassVar[int]
     ELECTS_FIELD_NUMBER: _ClassVar[int]
     TROUBLED_FIELD_NUMBER: _ClassVar[int]
+    CONTACT_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     node_id: bytes
     sequence: int
     cluster_id: bytes
@@ -295,7 +297,9 @@ class ProbeAck(_message.Message):
     has_claim: bool
     elects: bool
     troubled: bool
-    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ..., has_claim: _Optional[bool] = ..., elects: _Optional[bool] = ..., troubled: _Optional[bool] = ...) -> None: ...
+    contact: Endpoint
+    timeout: float
+    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ..., has_claim: _Optional[bool] = ..., elects: _Optional[bool] = ..., troubled: _Optional[bool] = ..., contact: _Optional[_Union[Endpoint, _Mapping]] = ..., timeout: _Optional[float] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name", "to_seed", "abstains")
@@ -354,18 +358,20 @@ class JoinReply(_message.Message):
     def __init__(self, status: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., observers: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., detail: _Optional[str] = ..., node_id: _Optional[bytes] = ..., attempt: _Optional[int] = ..., old_observers: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., remembers: _Optional[bool] = ..., crowd: _Optional[int] = ...) -> None: ...
 
 class ObserveRequest(_message.Message):
-    __slots__ = ("member", "cluster_id", "version", "relay", "cluster_name")
+    __slots__ = ("member", "cluster_id", "version", "relay", "cluster_name", "delegates")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     RELAY_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
+    DELEGATES_FIELD_NUMBER: _ClassVar[int]
     member: Member
     cluster_id: bytes
     version: int
     relay: bool
     cluster_name: str
-    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., relay: _Optional[bool] = ..., cluster_name: _Optional[str] = ...) -> None: ...
+    delegates: bool
+    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., relay: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., delegates: _Optional[bool] = ...) -> None: ...
 
 class Joiners(_message.Message):
     __slots__ = ("cluster_id", "version", "members", "verified", "checked")

@@ -116,6 +116,10 @@ class ProbeAck:
     """Whether the subject has ``bootstrap_expect``."""
     troubled: bool = False
     """Whether the subject has lately seen noise on most of its links, or an outage."""
+    contact: Endpoint | None = None
+    """For a member of another cluster: a second member to probe, in case the subject stops."""
+    timeout: float = 0.0
+    """For an evicted process: the seconds that the subject waits for a probe in a slow network, else 0."""
 
 
 @dataclass(slots=True)
@@ -175,7 +179,8 @@ class JoinReply:
 class ObserveRequest:
     """Phase 2 of joining: asks a future observer to probe the joiner, and to report it UP if it answers.
 
-    With ``relay`` the receiver is any member, and forwards the request to all observers.
+    With ``relay`` the receiver is any member, and forwards the request to all observers. An observer that
+    cannot open a connection ``delegates`` its report to the other observers.
     """
 
     sender: Endpoint
@@ -184,6 +189,7 @@ class ObserveRequest:
     version: int
     relay: bool = False
     cluster_name: str = ""
+    delegates: bool = False
 
 
 @dataclass(slots=True)

@@ -176,6 +176,8 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             cleared=st.booleans(),
             elects=st.booleans(),
             troubled=st.booleans(),
+            contact=st.none() | domain.endpoints,
+            timeout=st.floats(0, 60),
             leaseless=st.booleans(),
             has_claim=st.none() | st.booleans(),
             passed=st.none() | st.booleans(),
@@ -210,7 +212,14 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             crowd=numbers,
         ),
         ObserveRequest: whole(
-            ObserveRequest, me, members, cluster_ids, versions, st.booleans(), cluster_name=names
+            ObserveRequest,
+            me,
+            members,
+            cluster_ids,
+            versions,
+            st.booleans(),
+            cluster_name=names,
+            delegates=st.booleans(),
         ),
         Joiners: whole(
             Joiners,
