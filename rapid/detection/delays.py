@@ -126,6 +126,11 @@ class Delays:
         """Return how long to wait for an answer to each message of a probe."""
         return (self._limit + TIMEOUT_PER_LAG * self._probe_lag(now)) / 2 + self.queueing
 
+    @property
+    def slow_timeout(self) -> float:
+        """How long a probe may take because most subjects answer late; 0 if they are punctual."""
+        return self._limit + TIMEOUT_PER_LAG * min(self._lateness, self._limit) if self._lateness else 0.0
+
     def count_failures(self, edge: Edge, now: float, *, refused: bool) -> int:
         """Return for how many probes a failed one stands, because lag has kept this member from sending them.
 

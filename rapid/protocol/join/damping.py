@@ -47,6 +47,8 @@ class Damping:
         self._paused_at = self._troubled_at = -inf
         self._troubled: dict[Endpoint, bool] = {}
         """What each member has said of the network since the last eviction."""
+        self._timeouts: dict[Endpoint, float] = {}
+        """How long each of them waits for a probe, if its network is slow."""
 
     # -- as a member
 
@@ -81,6 +83,7 @@ class Damping:
             self._evictions, self._period = 0, 0.0
         self._before = self._evictions, self._period
         self._troubled.clear()
+        self._timeouts.clear()
         if self._paused_at > self._heard_at - PAUSE_MEMORY * self._interval:
             return None
         self._evictions += 1
@@ -101,6 +104,12 @@ class Damping:
         """Take a member's word on the network."""
         if ack.size and not ack.quorum_lost and self._context.is_known(ack.sender):
             self._troubled[ack.sender] = ack.troubled
+            self._timeouts[ack.sender] = ack.timeout
+
+    @property
+    def slow_timeout(self) -> float:
+        """The seconds that most members wait for a probe in a slow network; 0 if it is not slow."""
+        return sorted(self._timeouts.values())[(len(self._timeouts) - 1) // 2] if self._timeouts else 0.0
 
     def pardon(self) -> bool:
         """Take the last eviction back if most members blame the network, and return whether they do."""

@@ -32,6 +32,7 @@ class Probation:
         self._context, self._settings = context, context.settings
         self.evictions, self._period = evictions, period
         self.due = self._ends = inf
+        self._timeout = self._settings.probe_timeout
         self.obstacle = ""
         """Why the period was interrupted; empty once a round has succeeded again."""
         self.informant: Endpoint | None = None
@@ -95,16 +96,21 @@ class Probation:
     def on_view(self, view: Configuration) -> None:
         """Take the answer of the ``informant``."""
         if view.cluster_id == self.view.cluster_id and view.version > self.view.version:
+            self._context.install(view)  # joiners and later checks need the present members too
             self._follow(view)
 
     def on_probed(self, sender: Endpoint) -> None:
         """Ask this member too after an interruption, since its view may be newer than any known one."""
         self._prober = sender
 
-    def wake(self, now: float) -> bool:
-        """Begin or judge a round, and return whether the probation is over, or has an ``obstacle``."""
+    def wake(self, now: float, slow_timeout: float = 0.0) -> bool:
+        """Begin or judge a round, and return whether the probation is over, or has an ``obstacle``.
+
+        The answers get the time of :attr:`Damping.slow_timeout`, if that is longer than usual.
+        """
         if now < self.due:
             return False
+        self._timeout = max(self._settings.probe_timeout, slow_timeout)
         if not self._probed or now > self.due + self._settings.probe_timeout:
             # after a pause of this process, the answers may still be unread
             self._has_quorum = self._has_ended = False
@@ -158,4 +164,4 @@ class Probation:
         for sequence, peer in self._asked.items():
             probe = Probe(context.me, ANY_NODE, sequence, *context.position(), applicant=applicant)
             context.outbox.send(peer, probe)
-        self.due = now + self._settings.probe_timeout
+        self.due = now + self._timeout

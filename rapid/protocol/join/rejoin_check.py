@@ -72,7 +72,7 @@ class RejoinCheck:
         self.reason = "its probes have not been answered yet"
         self._pause = pause
         self._failures = 0
-        self._rounds = 0
+        self._rounds, self._asked_at = 0, -inf
         self._chosen: Sequence[Endpoint] = ()
         self._sequence = FIRST_SEQUENCE
         self._asked: dict[int, Endpoint] = {}
@@ -99,9 +99,15 @@ class RejoinCheck:
         if passed is not None and observer in self._examiners:
             self._passed[observer] = passed
 
-    def wake(self, now: float) -> bool:
-        """Send the next probes, or return whether the check has succeeded."""
+    def wake(self, now: float, slow_timeout: float = 0.0) -> bool:
+        """Send the next probes, or return whether the check has succeeded.
+
+        The answers get the time of :attr:`Damping.slow_timeout`, if that is longer than usual.
+        """
         if now < self.due:
+            return False
+        if self._rounds == ROUNDS and now < self._asked_at + slow_timeout:
+            self.due = self._asked_at + slow_timeout
             return False
         if self._rounds < ROUNDS:
             self._probe(now)
@@ -150,7 +156,7 @@ class RejoinCheck:
             if self._prober is not None and self._prober not in targets:
                 targets.append(self._prober)
             self._chosen = [target for target in targets if target != self._context.me]
-        self._rounds += 1
+        self._rounds, self._asked_at = self._rounds + 1, now
         for target in self._chosen:
             self._sequence += 1
             self._asked[self._sequence] = target

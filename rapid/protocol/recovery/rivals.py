@@ -113,6 +113,11 @@ class Rivals:
         if probe:
             self._context.probe_address(contact)
 
+    def add_contact(self, contact: Endpoint, cluster_id: ClusterId, now: float) -> None:
+        """Also probe the member that a rival has named, so that the two stay in touch if their seed stops."""
+        if (record := self._records.get(cluster_id)) is not None and now < record.related_until:
+            self._search.watch(contact, record.related_until, now)
+
     def destination(self, now: float) -> Endpoint | None:
         """Return a member of the rival to which this member is about to move, or None."""
         return self._destination if now < self._context.embargo.until else None

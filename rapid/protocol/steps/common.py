@@ -44,6 +44,11 @@ def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: fl
     ack.leaseless = context.lease.is_lacking(now)
     ack.troubled = parts.damping.is_troubled(now)
     ack.elects = context.options.bootstrap_expect > 1
+    if isinstance(state, Membership) and probe.target == ANY_NODE and probe.cluster_id is not None:
+        if probe.cluster_id != ack.cluster_id:
+            ack.contact = next((one for one in state.configuration.endpoints if one != context.me), None)
+        elif not probe.size:
+            ack.timeout = context.delays.slow_timeout
     if (applicant := probe.applicant) is not None and context.options.checks:
         # a stranger must not choose what the application's check connects to
         is_former_member = applicant.endpoint == probe.sender and context.is_known(probe.sender)

@@ -146,7 +146,8 @@ def on_join_request_of_evicted(
 
 def wake_evicted(parts: Parts, state: Rejoining, now: float) -> None:
     context, probation = parts.context, state.probation
-    if state.check is not None and state.check.wake(now):
+    timeout = parts.damping.slow_timeout
+    if state.check is not None and state.check.wake(now, timeout):
         state.check = None
         if parts.damping.pardon() or probation is None:
             state.probation = None
@@ -155,7 +156,7 @@ def wake_evicted(parts: Parts, state: Rejoining, now: float) -> None:
             probation.begin(now)
             assert state.timer is not None, "only an attempt gives up"
             state.timer.ends = inf  # without damping it would be back now, and no timeout would close it
-    elif state.check is None and probation and (probation.wake(now) or parts.damping.pardon()):
+    elif state.check is None and probation and (probation.wake(now, timeout) or parts.damping.pardon()):
         state.last_members = probation.view.endpoints
         if probation.obstacle and not parts.damping.pardon():
             pause = LONGEST_PAUSE * context.settings.probe_interval

@@ -109,6 +109,8 @@ def compare(parts: Parts, state: Membership, theirs: Probe | ProbeAck, token: To
         if theirs.cluster_id is not None and theirs.size:
             as_seed = isinstance(theirs, Probe) and theirs.target == ANY_NODE
             on_other_cluster(parts, state, peer, ClusterSummary.of(theirs), token, now, as_seed=as_seed)
+            if isinstance(theirs, ProbeAck) and theirs.contact is not None:
+                parts.rivals.add_contact(theirs.contact, theirs.cluster_id, now)
         return False
     if theirs.size and parts.search.stragglers:
         parts.search.stragglers.pop(peer, None)

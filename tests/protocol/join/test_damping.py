@@ -327,3 +327,30 @@ def test_the_faults_of_the_paper_cause_five_view_changes_for_each_member(fault, 
     assert 1 <= world.newest.version - before <= 5 * faulty
     world.heal()
     world.expect_agreement(world.settings.rejoin_damping + 30)
+
+
+def test_a_seed_on_probation_sends_joiners_to_the_present_members():
+    world = on_probation()
+    for number, old in enumerate(world.newest.endpoints):
+        world.start(world.add(f"new{number}:7400", seeds=[BAD]))
+        world.run(2)
+        world.leave(old)
+        world.run(3)
+    assert not is_in(world)
+    world.start(last := world.add("last:7400", seeds=[BAD]))
+    assert world.run_until(lambda: last in world.newest, 2)
+    world.expect_agreement(30)
+
+
+@pytest.mark.parametrize("latency", [0.6, 1.0])
+def test_slow_links_end_a_probation_only_if_the_members_survive_on_them(latency):
+    slow = Link(latency=Uniform(latency, 1.1 * latency))
+    world = on_probation(5)
+    world.link(BAD, ANY, slow, both=True)
+    world.run(120)
+    assert not is_in(world)
+    world.link(ANY, ANY, slow)
+    assert world.run_until(lambda: is_in(world), 120)
+    version = world.newest.version
+    world.run(60)
+    assert world.newest.version == version

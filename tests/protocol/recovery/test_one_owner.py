@@ -277,3 +277,53 @@ def test_voters_that_get_leases_again_after_a_partition_do_not_lose_their_quorum
     losses = world.stats()["QuorumLost"]
     world.run(12.0)
     assert world.stats()["QuorumLost"] == losses
+
+
+STOPS = {
+    "leaves": World.leave,
+    "is killed": World.crash,
+    "loses its machine": lambda world, member: world.crash(member, silent=True),
+    "is suspended": lambda world, member: world.pause(member, 20.0),
+}
+
+
+def split(seed, size, restarted):
+    """Return a service with two clusters that have just met. The only seed is in the new one."""
+    service = Service(seed, size)
+    world, members = service.begin()
+    service.leave(members[:restarted])
+    world.partition([members[:restarted], members[restarted:]])
+    world.start(members[:restarted])
+    world.run(35.0)
+    world.heal()
+    world.run(11.0)
+    assert len({process.membership.cluster_id for process in world.live}) == 2
+    return service
+
+
+def run_with_one_owner(service, seconds):
+    def is_doubled():
+        return any(len(workers) > 1 for workers in service.work.workers().values())
+
+    assert not service.world.run_until(is_doubled, seconds)
+
+
+@SEEDS
+@pytest.mark.parametrize(
+    ("size", "restarted"),
+    [(5, 3), pytest.param(7, 3, marks=pytest.mark.verify), pytest.param(54, 30, marks=pytest.mark.verify)],
+)
+@pytest.mark.parametrize("stop", STOPS)
+def test_two_clusters_that_have_met_need_no_seed(stop, size, restarted, seed):
+    service = split(seed, size, restarted)
+    STOPS[stop](service.world, service.members[0])
+    run_with_one_owner(service, 15.0)
+    assert service.world.run_until(service.works, 20.0)
+
+
+def test_two_clusters_stay_in_touch_while_their_contacts_leave_one_by_one():
+    service = split(0, 7, 5)
+    for member in service.members[:3]:
+        service.world.leave(member)
+        run_with_one_owner(service, 6.0)
+    assert service.world.run_until(service.works, 20.0)

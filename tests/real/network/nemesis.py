@@ -194,8 +194,7 @@ def report(folder):
         return [entry for entry in entries if entry["kind"] in kinds]
 
     (setup,) = of("setup")
-    seed_hosts = HOSTS[: SEEDS[setup["name"]]]
-    problems, excused = oracle.judge(entries, durable=setup["name"] == "state", seed_hosts=seed_hosts)
+    problems, excused = oracle.judge(entries, durable=setup["name"] == "state")
     problems += [f"no recovery in {RECOVERY:g} s at {e['t']:.2f}: {e['owners']}" for e in of("stuck")]
     problems += [
         f"{e['process']} crashed with status {e['status']} at {e['t']:.2f}"

@@ -3,13 +3,12 @@
 With state files, no two processes ever work on one item, there is one cluster id, and the tokens of
 successive owners grow strictly. Without them there is one exception: a cluster whose founder was hidden from
 every member of the living cluster may overlap with it, until ``HEALING`` seconds after they can meet again.
-If the two do not merge, they are hidden again whenever neither can reach a running seed in the other.
 In both cases a process may finish the one step that it had begun when it was stopped.
 """
 
 from collections import defaultdict
 from dataclasses import dataclass
-from itertools import pairwise, permutations, product
+from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
@@ -76,15 +75,15 @@ def find_overlaps(entries):
     return sorted(found, key=lambda overlap: overlap.begin)
 
 
-def judge(entries, *, durable, seed_hosts=(0,)):
+def judge(entries, *, durable):
     """Return the violations of the promise as sentences, and the overlaps that it excuses."""
     violations, excused, windows = [], [], {}
     for overlap in find_overlaps(entries):
         clusters = frozenset((overlap.earlier.cluster, overlap.later.cluster))
         if clusters not in windows:
-            is_strict = durable or len(clusters) == 1
-            windows[clusters] = [] if is_strict else _find_windows(entries, clusters, seed_hosts)
-        if any(begin <= overlap.begin and overlap.end <= end for begin, end in windows[clusters]):
+            windows[clusters] = (inf, inf) if durable or len(clusters) == 1 else _excuse(entries, clusters)
+        begin, end = windows[clusters]
+        if begin <= overlap.begin and overlap.end <= end:
             excused.append(overlap)
         else:
             violations.append(f"overlap: {overlap}")
@@ -108,17 +107,17 @@ def _stale_tokens(entries):
                 yield f"token: {after.item} went from {before} to {after} at {after.first:.2f}"
 
 
-def _find_windows(entries, clusters, seed_hosts):
-    """Return the spans of time in which two clusters may overlap: none, unless the founder was hidden."""
+def _excuse(entries, clusters):
+    """Return the span of time in which two clusters may overlap. It is empty if nothing hid the founder."""
     older, younger = (cluster for cluster in cluster_ids(entries) if cluster in clusters)
     founder = next(e["process"] for e in entries if e["kind"] == "view" and e["cluster"] == younger)
     first_work = next(e["t"] for e in entries if e["kind"] == "step" and e["token"].startswith(younger))
     world = _World()
-    ends, begin, end = {}, inf, -inf
+    begin, end = inf, -inf
     for entry in entries:
         now = entry["t"]
-        if end < first_work < now:
-            return []
+        if now > max(end, first_work):
+            break
         if entry["kind"] == "step":
             continue
         world.apply(entry)
@@ -127,16 +126,11 @@ def _find_windows(entries, clusters, seed_hosts):
         living = world.members(older) - {founder}
         hidden = living and seekers and not any(world.answers(a, b) for a in seekers for b in living)
         # a stopped founder excuses nothing, but it cannot use its time to heal either
-        delayed = now <= end and seekers and seekers <= world.stopped
-        is_first_window = now <= first_work or (begin <= first_work and now <= end)
-        both_work = now > first_work and living and world.members(younger)
-        apart = both_work and not world.can_meet_at_a_seed(older, younger, seed_hosts)
-        if apart or (is_first_window and (hidden or delayed)):
+        if hidden or (now <= end and seekers and seekers <= world.stopped):
             begin, end = (begin if now <= end else now), inf
         elif end == inf:
             end = now + HEALING
-        ends[begin] = end
-    return list(ends.items())
+    return begin, end
 
 
 class _World:
@@ -173,13 +167,6 @@ class _World:
         node_ids = self._views[cluster]["members"].values() if cluster in self._views else ()
         wanted = {(cluster, node_id) for node_id in node_ids}
         return {process for process in self.hosts if self._node_ids.get(process) in wanted}
-
-    def can_meet_at_a_seed(self, one, other, seed_hosts):
-        return any(
-            self.hosts[asked] in seed_hosts and self.answers(asking, asked)
-            for pair in product(self.members(one), self.members(other))
-            for asking, asked in permutations(pair)
-        )
 
     def answers(self, asking, asked):
         link = frozenset((self.hosts[asking], self.hosts[asked]))

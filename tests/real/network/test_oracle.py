@@ -80,38 +80,6 @@ def test_two_clusters_may_overlap_only_while_the_founder_is_hidden(faults, until
     assert (len(violations), len(excused)) == (not is_excused, is_excused)
 
 
-PARTITION = [links(5, CUT), links(20, [])]
-SUSPENSION = [entry(40, "stop", "seed"), entry(50, "resume", "seed")]
-
-
-@pytest.mark.parametrize(
-    ("faults", "seed_hosts", "until", "is_excused"),
-    [
-        pytest.param(PARTITION + SUSPENSION, [0], 59.9, True, id="the only seed is stopped"),
-        pytest.param(PARTITION + SUSPENSION, [0], 60.1, False, id="ends too late"),
-        pytest.param(PARTITION + SUSPENSION, [0, 1], 50, False, id="the old cluster has a seed"),
-        pytest.param(PARTITION + SUSPENSION, [0, 3], 50, False, id="the new cluster has another seed"),
-        pytest.param(PARTITION, [0], 50, False, id="the seed runs"),
-        pytest.param(SUSPENSION, [0], 50, False, id="the founder was never hidden"),
-        pytest.param([*PARTITION, links(40, CUT)], [0], 50, True, id="the only seed is cut off"),
-        pytest.param([*PARTITION, links(40, CUT)], [0, 3], 50, False, id="only the founder is cut off"),
-        pytest.param(
-            [*PARTITION, *SUSPENSION, links(40, [[3, 1, 100], [3, 2, 100]]), links(41, [])],
-            [0, 3],
-            55,
-            False,
-            id="only the founder stays stopped",
-        ),
-    ],
-)
-def test_two_clusters_may_overlap_again_while_no_seed_connects_them(faults, seed_hosts, until, is_excused):
-    joiner = entry(0, "start", "r", host=3), view(11, "r", B, "seed", "r", version=2)
-    work = *steps("r", B, 15, 99), *steps("p", A, 45, until)
-    entries = log(*faults, view(10, "seed", B, "seed"), *joiner, *work)
-    violations, excused = judge(entries, durable=False, seed_hosts=seed_hosts)
-    assert (len(violations), len(excused)) == (not is_excused, is_excused)
-
-
 def test_with_state_a_partition_excuses_neither_an_overlap_nor_a_second_cluster():
     violations, excused = judge(two_clusters(links(5, CUT)), durable=True)
     assert [each.split(":")[0] for each in violations] == ["overlap", "2 cluster ids"]
