@@ -64,6 +64,7 @@ COUNTERS: Final[dict[str, str]] = {
     "joins_from_address_in_use": "Join requests from an address at which another process is still a member.",
     "joiners_unreachable": "Joiners that this member could not reach as their observer.",
     "joiners_expired": "Joiners that no longer hold up the removal of others; they join with a later cut.",
+    "joiner_reports_delegated": "Joiners that this member reported for an observer without free sockets.",
     "joiners_delegated": "Joiners of a crowd that this seed had other joiners probe.",
     "wards_taken_over": "Delegated joiners that this seed probed itself, because their sponsor had failed.",
     "join_timeouts_extended": "Times that this joiner's timeout began anew, because a crowd made progress.",

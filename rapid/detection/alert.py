@@ -43,6 +43,8 @@ class AlertReason(IntEnum):
     """The observer repeats the reports of enough others, without a verdict of its own (paper section 4.2)."""
     STARVED = 6
     """The subject answers, but gets no lease while the observer does."""
+    EXHAUSTED = 7
+    """The observer lacks descriptors, ports or buffers for a connection to a joiner."""
 
 
 REVISION_LIMIT = 1 << 31

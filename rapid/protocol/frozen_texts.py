@@ -17,6 +17,7 @@ REASONS = {
     AlertReason.SILENT: "its probes went unanswered",
     AlertReason.REFUSED: "its host refused the connection",
     AlertReason.UNHEALTHY: "the application's health check finds it unhealthy",
+    AlertReason.EXHAUSTED: "the observer has run out of file descriptors, ports or buffers",
 }
 """The text that tells a joiner why an observer rejected it. Other releases may send other reasons."""
 MISMATCH = "its {} is {}, this cluster's is {}"

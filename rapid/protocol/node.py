@@ -122,6 +122,11 @@ class Node:
         return state.reason if isinstance(state, Joining | Rejoining | Membership) and state.timer else None
 
     @property
+    def reached_joiners(self) -> list[Endpoint]:
+        """The joiners that this member has verified as their observer, and that are not admitted yet."""
+        return self._parts.join_handler.reached
+
+    @property
     def founding_problem(self) -> str | None:
         """Why no cluster has replaced this process' ended one: empty if unknown, None unless it has ended."""
         state = self._parts.state
@@ -470,9 +475,17 @@ class Node:
         )
         return acceptance.refusal(header, here)
 
-    def on_send_failed(self, endpoint: Endpoint, now: float, *, refused: bool) -> None:
-        """Handle a failed connection. ``refused``: the host has refused or reset it."""
+    def on_send_failed(
+        self, endpoint: Endpoint, now: float, *, refused: bool, exhausted: bool = False
+    ) -> None:
+        """Handle a failed connection.
+
+        ``refused``: the host has refused or reset it. ``exhausted``: this process lacks descriptors, ports or
+        buffers for it.
+        """
         self._advance(now)
+        if exhausted:
+            self._parts.join_handler.on_exhausted(endpoint)
         if (attempt := self._parts.state.attempt) is not None:
             attempt.unreachable(endpoint, now, refused=refused)
         if isinstance(state := self._parts.state, Membership):

@@ -21,6 +21,7 @@ from rapid._member.runtime.services.clock import clock
 from rapid._member.runtime.services.environment import Environment, environment
 from rapid._member.runtime.stall_watch import StallWatch
 from rapid._member.runtime.witness import WitnessedDiscovery, Witnessing
+from rapid._member.transport.outbound_stream import is_exhaustion
 from rapid._member.transport.transport import Transport
 from rapid.errors import StateError, StateFileError
 from rapid.overlay.configuration import Configuration
@@ -409,7 +410,8 @@ class Driver:
         return self._core.refusal(header)
 
     def _send_failed(self, endpoint: Endpoint, refused: bool) -> None:
-        self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused))
+        exhausted = self._transport is not None and is_exhaustion(self._transport.last_error(endpoint) or "")
+        self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused, exhausted=exhausted))
         if refused:
             self._clear_silence(endpoint)
             self._check_directory()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Protocol
@@ -28,6 +29,7 @@ REOPEN = 0.05
 """Seconds between the failure of a stream and the next attempt, which prevents a busy loop."""
 
 _SILENT = ("timeout", "timed out", "unreachable", "no route", "keepalive", "ping", "deadline")
+_EXHAUSTION = (errno.EMFILE, errno.ENFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS, errno.ENOMEM)
 
 
 class Dialler(StreamHost, Protocol):
@@ -277,6 +279,11 @@ async def await_greeting(call: Any, seconds: float) -> tuple[Any, ...]:
 
 def _out_of_descriptors(error: OSError | UnicodeError) -> bool:
     return isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE)
+
+
+def is_exhaustion(details: str) -> bool:
+    """Return whether this host lacks descriptors, ports or buffers. gRPC gives only the system's text."""
+    return any(os.strerror(code) in details for code in _EXHAUSTION)
 
 
 def explain(details: str) -> str:

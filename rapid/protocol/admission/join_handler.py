@@ -7,7 +7,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from math import inf
 
-from rapid.detection.alert import AlertReason, Status
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.monitor import Monitor
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
@@ -73,6 +73,11 @@ class JoinHandler:
         probes, bulk = self._joiner_probes.due, self.bulk.due
         return probes if probes < bulk else bulk
 
+    @property
+    def reached(self) -> list[Endpoint]:
+        """The joiners that have answered this member, and are not admitted yet."""
+        return [step.joiner.member.endpoint for step in self._joiner_probes.verified]
+
     def wake(self, now: float) -> None:
         """Send the joiner probes that are due, and reject the joiners that never answered."""
         self._run_steps(self._joiner_probes.wake(now), now)
@@ -89,6 +94,10 @@ class JoinHandler:
         self._joiner_probes.on_refused(endpoint)
         self.bulk.on_refused(endpoint)
 
+    def on_exhausted(self, endpoint: Endpoint) -> None:
+        """Handle a connection, perhaps to a joiner, for which this process lacks the resources."""
+        self._joiner_probes.on_refused(endpoint, AlertReason.EXHAUSTED)
+
     def on_health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
         """Handle the result of a health check, which may be a joiner's."""
         self._run_steps(self._joiner_probes.on_health_checked(endpoint, node_id, passed, now), now)
@@ -100,6 +109,7 @@ class JoinHandler:
             match step:
                 case ProbeJoiner(member):
                     self._context.probe(member)
+                    self._delegate(member)
                 case CheckJoiner(member):
                     self._context.request_health_check(member)
                 case Verified(joiner):
@@ -244,9 +254,22 @@ class JoinHandler:
             if not self.bulk.enlist(request, token, now):
                 self._relay_request(request, token, now)
         else:
+            self._serve_as_observer(request, token, now)
+
+    def _serve_as_observer(self, request: ObserveRequest, token: Hashable | None, now: float) -> None:
+        """Probe a joiner; or, if this member has reached it, report it for the observer that delegates."""
+        assert self._epoch is not None, "only a member observes"
+        epoch, member, sender = self._epoch, request.member, request.sender
+        if not request.delegates:
             epoch.batch.expect_more(now)
-            self._observe(joiner, request.version, token, now, None if own else request.sender)
+            self._observe(member, request.version, token, now, None if sender == member.endpoint else sender)
             self._run_steps(self._joiner_probes.wake(now), now)
+            return
+        joiner, mine = self._joiner_probes.find(member), epoch.configuration
+        rings = ring_bits(mine.subjects(member.endpoint), sender)
+        if rings and joiner is not None and joiner.reached and joiner.version == mine.version:
+            self._outbox.stats["joiner_reports_delegated"] += 1
+            epoch.batch.add(Alert(sender, joiner.member, Status.UP, rings), now)
 
     def _relay_request(self, request: ObserveRequest, token: Hashable | None, now: float) -> None:
         """Forward a joiner's request to its observers, which saves the joiner the connections to them."""
@@ -323,6 +346,19 @@ class JoinHandler:
             epoch.alert(joiner.member, Status.UP, rings, now)
             if self._joiner_probes.expects_more:
                 epoch.batch.expect_more(now)
+
+    def _delegate(self, member: Member) -> None:
+        """Ask the other observers to report a joiner on this member's rings, if it cannot open a connection.
+
+        Otherwise the joiner would lack H reports. The request is repeated with each probe.
+        """
+        joiner = self._joiner_probes.find(member)
+        if self._epoch is not None and joiner is not None and joiner.reason is AlertReason.EXHAUSTED:
+            mine = self._epoch.configuration
+            request = ObserveRequest(self._me, member, mine.cluster_id, joiner.version, delegates=True)
+            for observer in dict.fromkeys(mine.subjects(member.endpoint)):
+                if observer != self._me:
+                    self._outbox.send(observer, request)
 
     def _rings_of(self, joiner: Member, mine: Configuration) -> int:
         """Return the rings on which this member reports a joiner: all, for a voter that has kept its seat."""

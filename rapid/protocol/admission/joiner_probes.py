@@ -165,11 +165,16 @@ class JoinerProbes:
         joiner.reached = True
         return (Verified(joiner),)
 
-    def on_refused(self, endpoint: Endpoint) -> None:
-        """Remember that a connection was refused, as the reason if the joiner stays silent."""
+    def find(self, member: Member) -> Joiner | None:
+        """Return the record of this process, or None if it is not a joiner here."""
+        joiner = self._joiners.get(member.endpoint)
+        return joiner if joiner is not None and joiner.member.node_id == member.node_id else None
+
+    def on_refused(self, endpoint: Endpoint, reason: AlertReason = AlertReason.REFUSED) -> None:
+        """Remember why a connection did not open, as the reason if the joiner stays silent."""
         joiner = self._joiners.get(endpoint)
         if joiner is not None:
-            joiner.reason = AlertReason.REFUSED
+            joiner.reason = reason
 
     def on_health_checked(
         self, endpoint: Endpoint, node_id: bytes, passed: bool, now: float
@@ -206,7 +211,7 @@ class JoinerProbes:
         return joiner.reached
 
     @property
-    def verified(self) -> Sequence[Step]:
+    def verified(self) -> Sequence[Verified]:
         """A step for each verified joiner, to report it again in a new epoch."""
         return [Verified(joiner) for joiner in self._joiners.values() if joiner.reached]
 

@@ -65,6 +65,8 @@ class Contacts:
         self._shared = BoundedDict[Endpoint, None](NAMED_LIMIT)
         """The seeds at which another process has answered under its own address."""
         self._trusted = trusted
+        self.reached_by = BoundedDict[Endpoint, None](NAMED_LIMIT)
+        """The observers whose probes have arrived."""
         self._clusters = BoundedDict[ClusterId, None](TRUSTED_LIMIT)
         """The clusters of members that have answered."""
         self._probers = BoundedDict[Endpoint, None](TRUSTED_LIMIT)
@@ -276,6 +278,8 @@ class Contacts:
             problems += f"; {me.endpoint} is a seed, but founds no cluster since it does not vote"
         if refusals := self._refusals():
             problems += f": {me.endpoint} was refused by its observers {refusals}"
+            if reached := [str(one) for one in self.reached_by if one not in self.refused_by]:
+                problems += f", although it was reached by {', '.join(reached)}"
         return Reason(problems, *map(decode, self.refused_by.values()))
 
     def _refusals(self) -> str:

@@ -221,6 +221,7 @@ class JoinAttempt:
         if probe.target != self.member.node_id or self._target is None:
             return
         self._contacts.name(probe.sender)
+        self._contacts.reached_by[probe.sender] = None
         cluster_id, version = self._target.cluster_id, self._target.version
         if probe.sequence and probe.cluster_id == cluster_id and probe.version > version:
             self.on_admitted(Admitted(probe.sender, cluster_id, probe.version), now)
@@ -421,6 +422,7 @@ class JoinAttempt:
         first_try = (self.cluster_id, self.version) != (cluster_id, version)
         if first_try:
             self._contacts.refused_by.clear()
+            self._contacts.reached_by.clear()
             self._asking.reset_backoff()
         self._asking.pending.clear()
         self.contact, self._target = reply.sender, Target(reply, cluster_id, now)

@@ -148,7 +148,8 @@ class Executor:
         (process.refusals if refused else process.unsent).discard(host)
         now = self._scheduler.now
         self._trace.mix(now, process.number, number, -1 if refused else -2)
-        process.node.on_send_failed(host.endpoint, process.clock(now), refused=refused)
+        # only a link that does not connect fails without a refusal
+        process.node.on_send_failed(host.endpoint, process.clock(now), refused=refused, exhausted=not refused)
         self.carry_out(process)
 
     def _defer(self, process: Process, handler: Callable[..., None], *arguments: object) -> None:

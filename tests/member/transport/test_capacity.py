@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import socket
 import sys
 from collections import Counter
@@ -246,3 +247,9 @@ async def test_only_so_many_streams_are_being_opened_at_a_time(monkeypatch: pyte
     hung.set()
     for server in servers:
         server.close()
+
+
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS, errno.EHOSTUNREACH])
+def test_only_a_lack_of_resources_is_this_members_own_fault(code: int) -> None:
+    details = f"failed to connect to all addresses; last error: UNKNOWN: {os.strerror(code)}"
+    assert outbound_stream.is_exhaustion(details) is (code != errno.EHOSTUNREACH)
