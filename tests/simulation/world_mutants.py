@@ -16,9 +16,11 @@ from rapid.detection.subject_reports import SubjectReports
 from rapid.overlay.member import Endpoint
 from rapid.protocol import acceptance, transitions
 from rapid.protocol.acceptance import AcceptanceContext
+from rapid.protocol.admission.join_handler import JoinHandler
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.join.contacts import Contacts
 from rapid.protocol.join.join_timer import JoinTimer
+from rapid.protocol.join.probation import Probation
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import Admitted, Cuts, Decided, Header, NewClusterForced, Snapshot
 from rapid.protocol.node import Node
@@ -175,6 +177,21 @@ def of_this_cluster(header: Header, here: AcceptanceContext) -> str | None:
     if mine is None:
         return None if header.kind in (Snapshot, Admitted) else "of another cluster"
     return None if header.cluster_id == mine.cluster_id else "of another cluster"
+
+
+def rivals_know_only_the_seed(plant: pytest.MonkeyPatch) -> None:
+    """A member does not probe the second member that another cluster names."""
+    plant.setattr(rivals.Rivals, "add_contact", nothing)
+
+
+def exhausted_observers_do_not_delegate(plant: pytest.MonkeyPatch) -> None:
+    """An observer that cannot open a connection takes the joiner for silent."""
+    plant.setattr(JoinHandler, "on_exhausted", nothing)
+
+
+def seeds_on_probation_name_departed_members(plant: pytest.MonkeyPatch) -> None:
+    """Only the probation knows the present view, and the rest of the process the one that evicted it."""
+    plant.setattr(Probation, "on_view", Probation._follow)
 
 
 # -- notifications

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from random import Random
 
+from rapid.overlay.member import Endpoint
 from rapid.protocol.node import Node
 from rapid.simulation.errors import InvariantViolation
 from rapid.simulation.random_worlds.checks import EndNotifications, unsettled
@@ -86,6 +87,13 @@ class RandomWorld(ABC):
         """Start all members and wait until they agree."""
         self.world.start(over=self.rng.choice((0.0, 0.5, 5.0)))
         self.world.expect_agreement(RECOVERY_TIMEOUT)
+
+    def expect_admission(self, joiner: Endpoint) -> None:
+        """Start a healthy joiner. Raises :class:`InvariantViolation` unless its first attempt succeeds."""
+        world = self.world
+        world.start(joiner)
+        if not world.run_until(lambda: world.view_of(joiner) is not None, world.settings.join_timeout):
+            world.violated("admission", f"{joiner} is healthy, but was not admitted; {world.summary()}")
 
     def settle(self, *, one_cluster: bool = False, quiet: float = 0.0) -> None:
         """Wait until :func:`unsettled` finds no problem and no view changes for ``quiet`` seconds.

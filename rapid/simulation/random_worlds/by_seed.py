@@ -14,7 +14,7 @@ from rapid.simulation.random_worlds.dead_member import DEAD_MEMBER, DeadMember
 from rapid.simulation.random_worlds.durable_voters import DURABLE_VOTERS, DurableVoters
 from rapid.simulation.random_worlds.forcing import FORCING, FORCING_EXTRAS, Forcing
 from rapid.simulation.random_worlds.intruder import INTRUDER, Intruder
-from rapid.simulation.random_worlds.lasting_fault import LASTING_FAULT, LastingFault
+from rapid.simulation.random_worlds.lasting_fault import LASTING_FAULT, LASTING_FAULT_EXTRAS, LastingFault
 from rapid.simulation.random_worlds.left_behind import LEFT_BEHIND, LeftBehind
 from rapid.simulation.random_worlds.merging import MERGING, Merging
 from rapid.simulation.random_worlds.mistaken import MISTAKEN, Mistaken
@@ -26,7 +26,7 @@ from rapid.simulation.random_worlds.planned_stops import PLANNED_STOPS, PlannedS
 from rapid.simulation.random_worlds.power_loss import CHANGES, POWER_LOSS, PowerLoss
 from rapid.simulation.random_worlds.random_faults import FAULTS, PATHS, RandomFaults, Reduced
 from rapid.simulation.random_worlds.recycled import RECYCLED, Recycled
-from rapid.simulation.random_worlds.reseeding import RESEEDING, Reseeding
+from rapid.simulation.random_worlds.reseeding import RESEEDING, SEED_STOPS, Reseeding
 from rapid.simulation.random_worlds.restarts import RESTARTS, Restarts
 from rapid.simulation.random_worlds.voting import VOTING, Voting
 from rapid.simulation.random_worlds.writing import WRITING, WritingFleet, WritingForcing, WritingPowerLoss
@@ -86,11 +86,13 @@ ALL_FAULTS = (
     *POWER_LOSS,
     *WRITING,
     *RESEEDING,
+    SEED_STOPS,
     *DURABLE_VOTERS,
     *CROWDS,
     *OVERLOADED,
     *DEAD_MEMBER,
     *LASTING_FAULT,
+    *LASTING_FAULT_EXTRAS,
     *PLANNED_STOPS,
 )
 """The names of all faults in all kinds of worlds."""

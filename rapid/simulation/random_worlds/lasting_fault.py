@@ -15,12 +15,17 @@ MOST_CHANGES = 21
 """The view changes that one member with a lasting fault may cause (docs/concepts.md)."""
 RETURN = 30.0
 """The seconds that a return after the repair may take beyond ``rejoin_damping``."""
+SECOND_REMOVAL = 60.0
+"""The seconds that the removal of a crashed member may take while another one is faulty."""
+SEED_RECOVERS = 20.0
+"""The seconds after the repair in which an evicted seed checks its links, and learns the present view."""
 
 
 class LastingFault(RandomWorld):
     """One member, or a rack of them, keeps one fault for ``duration`` seconds, and is then repaired.
 
-    ``changes`` is the number of view changes until the repair.
+    ``changes`` is the number of view changes in that time. In some worlds a healthy member then fails too,
+    and after the repair all healthy members are replaced, through a seed that may still be on probation.
     """
 
     stream = "lastingfault"
@@ -28,6 +33,8 @@ class LastingFault(RandomWorld):
     duration = 600.0
     sizes: tuple[tuple[int, int], ...] = ((4, 1), (5, 1), (6, 1), (8, 1), (8, 3))
     """The choices for the number of all members, and of the faulty ones."""
+    churns = 0.5
+    """The share of these worlds with that second failure and that replacement."""
     fault: str | None = None
     """The name of the fault; by default it is drawn."""
 
@@ -55,9 +62,39 @@ class LastingFault(RandomWorld):
         if self.changes > MOST_CHANGES * len(self.faulty):
             faulty = ", ".join(map(str, self.faulty))
             world.violated("damping", f"{self.changes} view changes for {faulty} ({self.name})")
+        churns = self.rng.random() < self.churns
+        if churns and len(self.others) - 1 > len(self.faulty) + 1:
+            self.fail_another()
         self.sickness = None
         world.heal()
+        if churns:
+            self.replace_others()
         world.expect_agreement(world.settings.rejoin_damping + RETURN)
+
+    def fail_another(self) -> None:
+        """Crash a healthy member while the fault lasts, and have a new one take its place."""
+        world, victim = self.world, self.others.pop()
+        self.begin_fault("second failure during a lasting fault")
+        world.crash(victim, silent=self.rng.random() < 0.5)
+        if not world.run_until(lambda: victim not in (world.newest or ()), SECOND_REMOVAL):
+            world.violated("second failure", f"{victim} is not removed ({self.name}); {world.summary()}")
+        self.others.append(self._admit(self.others))
+
+    def replace_others(self) -> None:
+        """Replace the healthy members one by one, with a formerly faulty member as the only seed."""
+        world = self.world
+        self.begin_fault("churn after a lasting fault")
+        world.run(SEED_RECOVERS)
+        for member in self.others:
+            self._admit(self.faulty[:1])
+            world.leave(member)
+            world.run(5.0)
+        self._admit(self.faulty[:1])
+
+    def _admit(self, seeds: list[Endpoint]) -> Endpoint:
+        joiner = self.world.add(Endpoint(f"n{len(self.world.hosts)}", 7400), seeds=seeds)
+        self.expect_admission(joiner)
+        return joiner
 
     def _find_version(self) -> int:
         assert self.world.newest is not None, "the cluster has formed"
@@ -100,3 +137,5 @@ LASTING_FAULT: dict[str, Callable[[LastingFault], None]] = {
     "flapping health check": LastingFault.sicken,
 }
 """All faults, by name."""
+LASTING_FAULT_EXTRAS = ("second failure during a lasting fault", "churn after a lasting fault")
+"""Further conditions that are counted as faults in these worlds."""

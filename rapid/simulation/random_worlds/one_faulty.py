@@ -111,6 +111,20 @@ class OneFaulty(RandomWorld):
             self.settle_by(self.others_unsettled)
         self.mend()
         self.settle()
+        if Random(f"{self.seed}/exhaustion").random() < 0.5:
+            self.join_while_exhausted()
+
+    def join_while_exhausted(self) -> None:
+        """Have a process join while the faulty member keeps its old connections, but gets no new one."""
+        world = self.world
+        joiner = world.add(Endpoint("next", 7400), seeds=self.others[:3])
+        view = world.view_of(self.others[0])
+        if view is not None and set(view.subjects(joiner)) != {self.faulty}:
+            self.begin_fault("join while a member is out of descriptors")
+            world.link(self.faulty, joiner, NOT_CONNECTING, both=True)
+            self.expect_admission(joiner)
+            self.mend()
+            self.settle()
 
     def mend(self) -> None:
         self.switch.failure_detector, self.switch.check = None, 1.0
@@ -256,5 +270,10 @@ ONE_FAULTY: dict[str, Callable[[OneFaulty], None]] = {
     "repeated pauses": OneFaulty.repeated_pauses,
 }
 """All faults of the one member, by name."""
-ONE_FAULTY_EXTRAS = ("join beside a faulty member", "permanent fault", "faults hours apart")
+ONE_FAULTY_EXTRAS = (
+    "join beside a faulty member",
+    "join while a member is out of descriptors",
+    "permanent fault",
+    "faults hours apart",
+)
 """Further conditions that are counted as faults in these worlds."""

@@ -6,7 +6,7 @@ The check reads addresses, seeds, links and events, and none of the protocol's r
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import combinations, product
+from itertools import combinations, product, starmap
 from math import inf
 
 from rapid.overlay.configuration import Configuration
@@ -20,6 +20,8 @@ HEALED_WITHIN = 10.0
 """Seconds after the end of a partition at which one owner must remain."""
 LOOKING = 20
 """The number of members, from the start of a view, that the promise expects to look for another cluster."""
+MET_AFTER = 3.0
+"""The probe intervals for which a seed must connect two clusters before they count as having met."""
 SAMPLE_INTERVAL = 0.1
 
 Item = tuple[int, str]
@@ -33,7 +35,8 @@ class OneOwner:
 
     The only excuse is the one that the promise states: the workers are in two clusters, and these have been
     hidden from each other within the last ``HEALED_WITHIN`` seconds. A forced cluster counts as hidden from
-    its predecessor at first. ``workers`` returns the present workers of all items.
+    its predecessor at first. Clusters that have met are not hidden just because one process stops.
+    ``workers`` returns the present workers of all items.
     """
 
     def __init__(self, world: World, workers: Callable[[], dict[Item, list[Worker]]]) -> None:
@@ -41,6 +44,10 @@ class OneOwner:
         self._workers = workers
         self._clusters: set[ClusterId] = set()
         self._hidden_at: dict[Pair, float] = {}
+        self._unseeded_at: dict[Pair, float] = {}
+        """When no seed last connected two clusters."""
+        self._met: dict[Pair, set[Process]] = {}
+        """The members of two clusters when a seed last connected them, for as long as they stay in touch."""
         self._last: dict[tuple[Item, ClusterId], tuple[Process, int]] = {}
         self._is_sampling = False
         world.subscribe(self._on_event)
@@ -82,21 +89,43 @@ class OneOwner:
                 members[view.cluster_id].append(process)
         active = {cluster_id: _select_active(processes) for cluster_id, processes in members.items()}
         for one, other in combinations(members, 2):
-            if not any(self._finds(*pair) for pair in product(active[one], active[other])):
-                self._hidden_at[frozenset((one, other))] = self._world.now
+            is_seeded = any(self._finds(*pair) for pair in product(active[one], active[other]))
+            self._follow(frozenset((one, other)), {*members[one], *members[other]}, is_seeded=is_seeded)
         if sum(map(bool, members.values())) > 1:
             for item, workers in self._workers().items():
                 for pair in combinations(workers, 2):
                     self._check(item, *pair)
         self._world.after(SAMPLE_INTERVAL, self._sample)
 
+    def _follow(self, clusters: Pair, members: set[Process], *, is_seeded: bool) -> None:
+        """Record whether two clusters have met, or are hidden from each other."""
+        now = self._world.now
+        if is_seeded:
+            since = self._unseeded_at.setdefault(clusters, now)
+            if now >= since + MET_AFTER * self._world.settings.probe_interval:
+                self._met[clusters] = {process for process in members if not process.paused}
+            return
+        self._unseeded_at[clusters] = now
+        met = self._met.get(clusters, set())
+        running = [process for process in met & members if not process.paused]
+        if (
+            not met
+            or len(running) < len(met) - 1
+            or not all(starmap(self._reaches, combinations(running, 2)))
+        ):
+            self._met.pop(clusters, None)
+            self._hidden_at[clusters] = now
+
     def _finds(self, one: Process, other: Process) -> bool:
         """Return whether either process can find the other through its seeds."""
+        return self._reaches(one, other) and (_looks_at(one, other) or _looks_at(other, one))
+
+    def _reaches(self, one: Process, other: Process) -> bool:
         if one.host.delay or other.host.delay:
             return False
         network, now = self._world.network, self._world.now
         links = network.between(one.host, other.host, now), network.between(other.host, one.host, now)
-        return links == (HEALTHY, HEALTHY) and (_looks_at(one, other) or _looks_at(other, one))
+        return links == (HEALTHY, HEALTHY)
 
 
 def _select_active(members: list[Process]) -> list[Process]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from random import Random
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.node import Node
@@ -57,7 +58,26 @@ class Reseeding(RandomWorld):
             self.start(self.members)  # a supervisor restarts those that could not join in time
             self.settle(one_cluster=bool(self.name) or not self.may_settle, quiet=10.0)
             if self.may_settle:
-                return
+                break
+        if len(self.seeds) == 1 and not self.name and len(self.members) >= 5:
+            self.stop_seed_of_two_clusters(Random(f"{self.seed}/seed stops"))
+
+    def stop_seed_of_two_clusters(self, rng: Random) -> None:
+        """Let two clusters form and meet without merging, and then stop the seed that connects them."""
+        world, seed = self.world, self.seeds[0]
+        self.begin_fault(SEED_STOPS)
+        if not self.may_settle:
+            others = [member for member in self.members if member != seed]
+            self.restart_behind_partition([seed, *rng.sample(others, rng.randint(2, len(others) - 2))])
+            world.run(30.0)
+            world.heal()
+            world.run(rng.choice((4.0, 15.0)))
+        stop = partial(world.pause, seconds=20.0), world.leave, world.crash, partial(world.crash, silent=True)
+        if not self.has_ended(seed):
+            rng.choice(stop)(seed)
+        world.run(25.0)
+        self.start(self.members)
+        self.settle(quiet=10.0)
 
     def spare(self) -> int:
         """Return how many other members may restart with the seeds, so that one member always stays."""
@@ -137,6 +157,7 @@ class Reseeding(RandomWorld):
         self.start(self.members[:1])
 
 
+SEED_STOPS = "the only seed of two clusters stops"
 RESEEDING: dict[str, Callable[[Reseeding, list[Endpoint]], None]] = {
     "seeds restart with others": Reseeding.restart,
     "seeds restart while a member hangs": Reseeding.restart_while_one_hangs,
