@@ -81,7 +81,7 @@ class Bound:
 
     @contextmanager
     def converting_errors(self) -> Iterator[None]:
-        """Convert errors of SQLite and overflows in this block to :class:`DataError`.
+        """Return a context manager that converts SQLite's errors and overflows to :class:`DataError`.
 
         If SQLite refused the statement, the cause is a :class:`PolicyError` with its position.
         """

@@ -327,7 +327,7 @@ class Exchange:
                 peer.needs_polls = not batch.flags & ALARMS
                 if peer.needs_polls:  # now, because this slow poll has used up the time
                     self.raise_alarm(peer.member.node_id)
-        except ServiceAbsent:  # it has never had a block of messages
+        except ServiceAbsent:  # it has never entered rapid.messages
             pass
         except CallError:
             return False

@@ -470,7 +470,7 @@ class Supervisor(Generic[Key]):
             return False
         announced = state.announce()
         if self._client.has_many_blocks and self._job.save is None and not self._leaves:
-            return False  # blocks end one after the other, and each would wait for a view of its own
+            return False  # contexts exit one after the other, and each would wait for a view of its own
         announced.add_done_callback(lambda _: state.call_soon(state.changed.fire))
 
         def agreed() -> bool:
