@@ -41,28 +41,47 @@ def _describe(cell: Cell, name: str) -> str:
 
 
 def _compare(pair: Pair, name: str) -> str:
-    """Compare two series. The one with the higher result comes first, so that every factor is above 1."""
-    for ordered in (pair, Pair(pair.after, pair.before)):
-        if (bound := ordered.find_bound(name)) is not None:
-            low, high = ordered
-            factor = f"{high.name} took at least {format_bound(bound)} times as long as {low.name}"
-            return f"{factor}: {_describe(high, name)}, and {_describe(low, name)}"
+    """Compare two series. The one with the higher median comes first, so that no factor is below 1."""
     if not all(pair.read(name)):
-        return " and ".join(_describe(cell, name) for cell in pair)
-    if (estimate_ratio(*pair.read(name)).value or 1) < 1:
+        return _compare_unfinished(pair, name)
+    if median(pair.read(name)[0]) > median(pair.read(name)[1]):
         pair = Pair(pair.after, pair.before)
-    ratio = estimate_ratio(*pair.read(name))
-    lower, higher = (format_number(median(sample)) for sample in pair.read(name))
-    if _is_time(name) and ratio.value is not None:
-        text = (
-            f"{pair.after.name} took {format_number(ratio.value, 2)} times as long as {pair.before.name}"
-            f" ({higher} s against {lower} s)"
-        )
+    low, high = (cell.name for cell in pair)
+    lower, higher = map(median, pair.read(name))
+    below, above = format_number(lower), format_number(higher)
+    if not _is_time(name):
+        text = f"{high} had {above} and {low} had {below} ({find_title(name)})"
+    elif (factor := _divide_as_printed(higher, lower)) is None:
+        text = f"{high} took {above} s and {low} took {below} s"
     else:
-        text = f"{pair.after.name} had {higher} and {pair.before.name} had {lower} ({find_title(name)})"
-    if ratio.verdict.startswith(UNDECIDED):
-        return f"{text}, but {ratio.verdict}"
-    return text if ratio.verdict in ("higher", "lower") else f"{text}, which is {ratio.verdict}"
+        text = (
+            f"{high} took {factor:,.{int(factor < 10)}f} times as long as {low} ({above} s against {below} s)"
+        )
+    verdict = estimate_ratio(*pair.read(name)).verdict
+    if verdict.startswith(UNDECIDED):
+        return (
+            f"the runs cannot tell {high} from {low}{verdict.removeprefix(UNDECIDED)}. At the median, {text}"
+        )
+    if verdict == "lower":  # the verdict weighs all runs, so it can contradict the medians
+        return f"{text}, but over all runs {high} has the lower result"
+    return text if verdict == "higher" else f"{text}; over all runs, they are {verdict}"
+
+
+def _compare_unfinished(pair: Pair, name: str) -> str:
+    """Compare two series of which at least one has no result. A timeout gives a lower bound of the factor."""
+    for low, high in (pair, reversed(pair)):
+        if name in DURATIONS and high.waits and low.column(name):
+            bound = _divide_as_printed(min(high.waits), median(low.column(name)))
+            if bound is not None and bound >= 1:
+                factor = f"{high.name} took at least {format_bound(bound)} times as long as {low.name}"
+                return f"{factor}: {_describe(high, name)}, and {_describe(low, name)}"
+    return " and ".join(_describe(cell, name) for cell in pair)
+
+
+def _divide_as_printed(dividend: float, divisor: float) -> float | None:
+    """Return the quotient that a reader gets from the rounded figures, or None if the divisor rounds to 0."""
+    above, below = (float(format_number(value).replace(",", "")) for value in (dividend, divisor))
+    return above / below if below else None
 
 
 def _qualify(*cells: Cell) -> str:

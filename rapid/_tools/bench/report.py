@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,7 +13,7 @@ from rapid._tools.bench.answer import list_sentences
 from rapid._tools.bench.answer_plots import plot_answer
 from rapid._tools.bench.beside_paper import INTRODUCTION, Exhibit, list_exhibits
 from rapid._tools.bench.comparison import RATIO_HEADERS, tabulate_ratios
-from rapid._tools.bench.experiments import EXPERIMENTS, START
+from rapid._tools.bench.experiments import COLD, NOISE, START
 from rapid._tools.bench.plots import Plot, plots
 from rapid._tools.bench.progress import followed
 from rapid._tools.bench.ratio import METHOD
@@ -28,6 +29,23 @@ from rapid.errors import RapidError
 
 Row = Sequence[str]
 
+HEADINGS = {
+    "bootstrap": "Forming a cluster from running processes",
+    COLD: "Starting processes and forming a cluster",
+    "crash": "Removing killed members",
+    "freeze": "Removing frozen members",
+    "idle": "The cost of an idle cluster",
+    "churn": "Restarting one member after another",
+    "loss-in": "One member loses 80 % of its inbound packets",
+    "loss-out": "One member loses 80 % of its outbound packets",
+    "flipflop-in": "One member's inbound link fails and recovers repeatedly",
+    "flipflop-out": "One member's outbound link fails and recovers repeatedly",
+    **{name: f"Every link loses {percent} % of its packets" for name, percent in NOISE.items()},
+}
+"""The heading of each experiment. The experiment of a script has only its name."""
+
+_MARKUP = re.compile(r"[\\`*$]|^#|(?<![^\W_])_|_(?![^\W_])|\](?=[(:])|~(?=.*~)")
+"""The characters that Markdown would interpret. Others, such as the underscore of a setting, stay legible."""
 _LONGEST_NUMBER = len("10,000 (10,000 to 10,000)")
 _STYLE = """
 body { font: 16px/1.5 system-ui, sans-serif; max-width: 75rem; margin: 2rem auto; padding: 0 1rem; }
@@ -96,12 +114,19 @@ def _ratios(section: Section) -> tuple[Row, list[Row]]:
 
 
 def _title(section: Section) -> str:
-    experiment = section.conditions.experiment
-    title = f"{experiment}: {EXPERIMENTS[experiment].what}" if experiment in EXPERIMENTS else experiment
-    run = section.cells[0].runs[0]
+    experiment, run = section.conditions.experiment, section.cells[0].runs[0]
+    clauses = [HEADINGS.get(experiment, experiment)]
+    if run.layout.members_per_process > 1:
+        clauses.append(f"up to {run.layout.members_per_process} members in each process")
+    if run.layout.slow != 1:
+        clauses.append(f"timers slowed by a factor of {run.layout.slow:g}")
     if run.spread and experiment in START:
-        title = title.replace("at once", f"within {run.spread:g} s")
-    return section.qualify(run.layout.annotate(title))
+        clauses.append(f"joins spread over {run.spread:g} s")
+    return section.qualify(", ".join(clauses))
+
+
+def _list_conditions(section: Section) -> str:
+    return f"experiment {section.conditions.experiment}; {section.conditions}"
 
 
 def _answers(found: Sequence[Section]) -> list[tuple[Section, list[str]]]:
@@ -150,33 +175,48 @@ _HEAD = (
 def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
     yield "# Benchmarks\n"
     for section, sentences in _answers(found):
-        yield f"**{_title(section)}**\n"
-        yield "".join(f"- {sentence}\n" for sentence in sentences)
+        yield f"**{_escape_markdown(_title(section))}**\n"
+        yield "".join(f"- {_escape_markdown(sentence)}\n" for sentence in sentences)
     yield f"{_SUMMARY}\n"
-    yield format_markdown(*summary(found))
+    yield _markdown_table(*summary(found))
     yield f"\n{_HEAD}"
     if exhibits := _exhibits(found):
         yield f"\n## Beside the paper\n\n{INTRODUCTION}"
     for exhibit in exhibits:
-        yield f"\n### {exhibit.title}\n\n{exhibit.text}\n"
-        yield format_markdown(exhibit.table[0], exhibit.table[1:])
+        yield f"\n### {_escape_markdown(exhibit.title)}\n\n{_escape_markdown(exhibit.text)}\n"
+        yield _markdown_table(exhibit.table[0], exhibit.table[1:])
     for section in found:
-        yield f"\n## {_title(section)}\n"
-        yield format_markdown(*table(section))
+        yield f"\n## {_escape_markdown(_title(section))}\n"
+        yield _markdown_table(*table(section))
         yield from (f"\n{caveat}" for caveat in list_caveats(section.cells))
         if (ratios := _ratios(section))[1]:
-            yield f"\n{METHOD}\n\n{format_markdown(*ratios)}"
-        conditions = f"{section.conditions}; {section.number_of_runs()} of each"
+            yield f"\n{METHOD}\n\n{_markdown_table(*ratios)}"
+        # inside an HTML element, a backslash escapes nothing
+        conditions = _escape_line(f"{_list_conditions(section)}; {section.number_of_runs()} of each")
         yield f"\n<details><summary>Conditions</summary>{conditions}.</details>"
         if failures := problems(section):
             yield ""
-            yield from (f"- {line}" for line in failures)
+            yield from (f"- {_escape_markdown(line)}" for line in failures)
     if (hosts := _hosts(store))[1]:
         yield f"\n## Hosts\n\n{_HOSTS}\n"
-        yield format_markdown(*hosts)
-    yield "\n<details><summary>Sessions</summary>\n"
-    yield format_markdown(*_sessions(store))
+        yield _markdown_table(*hosts)
+    yield "\n<details><summary>Commands and machines</summary>\n"
+    yield _markdown_table(*_sessions(store))
     yield "\n</details>"
+
+
+def _markdown_table(header: Row, rows: Sequence[Row]) -> str:
+    head, *body = ([_escape_markdown(cell) for cell in row] for row in (header, *rows))
+    return format_markdown(head, body)
+
+
+def _escape_markdown(text: str) -> str:
+    """Return one line that renders as this text. Names, commands and errors can contain any character."""
+    return _MARKUP.sub(r"\\\g<0>", _escape_line(text))
+
+
+def _escape_line(text: str) -> str:
+    return escape(" ".join(text.split()), quote=False)
 
 
 def _html(store: Store, found: list[Section], terms: Mapping[str, str], figures: Path) -> Iterator[str]:
@@ -209,8 +249,8 @@ def _html(store: Store, found: list[Section], terms: Mapping[str, str], figures:
         yield from _html_table(exhibit.table[0], exhibit.table[1:])
         yield from (show(draw(), "paper") for draw in exhibit.plots)
     for section in followed(found, len(found), "sections drawn"):
-        conditions = escape(str(section.conditions))
-        yield f"<h2>Details of {escape(_title(section))}</h2>"
+        conditions = escape(_list_conditions(section))
+        yield f"<h2>Details: {escape(_title(section))}</h2>"
         yield from _html_table(*table(section))
         yield from (f"<p>{escape(caveat)}</p>" for caveat in list_caveats(section.cells))
         if (ratios := _ratios(section))[1]:
@@ -223,7 +263,7 @@ def _html(store: Store, found: list[Section], terms: Mapping[str, str], figures:
     if (hosts := _hosts(store))[1]:
         yield f"<h2>Hosts</h2>\n<p>{escape(_HOSTS)}</p>"
         yield from _html_table(*hosts)
-    yield "<details><summary>Sessions</summary>"
+    yield "<details><summary>Commands and machines</summary>"
     yield from _html_table(*_sessions(store))
     yield "</details>"
 

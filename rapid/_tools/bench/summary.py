@@ -17,8 +17,9 @@ HEADER = (
 )
 INTRODUCTION = (
     "The best system of each experiment and size has the smallest share of failed runs, and then the smallest"
-    " median. The difference, the ratio and the verdict compare the next system with the best. Where the runs"
-    " cannot tell them apart, their order may be chance. Simulated systems are not ranked."
+    " median. The next system is compared with the best: the difference is that of their medians, and the"
+    " ratio that of their geometric means. Where the runs cannot tell them apart, their order may be chance."
+    " Simulated systems are not ranked."
 )
 
 

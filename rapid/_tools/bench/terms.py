@@ -16,7 +16,7 @@ _TERMS = {
     "slowed": "Every timer of every system is multiplied by this factor. Times are still real seconds.",
     "per process": "The most members that share one process, each with its own port and connections.",
     "at least": "Every run of a system timed out, so the time until then gives a lower bound.",
-    "times as long": "The ratio of the geometric means of the runs. The times in brackets are medians.",
+    "times as long": "The ratio of the two medians beside it. The ratios in tables compare geometric means.",
     "disturbed": f"Other programs used more than {BUSY:g} % of the machine, so the times are too high.",
     "not in turn": "Separate commands measured the systems, and the machine's speed may have changed.",
     "CPU ms of a start": "The CPU time that a process takes before the clock starts.",

@@ -55,7 +55,30 @@ def test_the_slower_system_takes_so_many_times_as_long(store, session, order, sl
 def test_a_difference_that_may_be_chance_says_so(store, session, times):
     finish(store, session, "rapid", 1.9, 2, 2.1)
     finish(store, session, "kinship", *times)
-    assert "but the runs cannot tell them apart" in tell(store)[0]
+    assert tell(store)[0].startswith("With 3 members, the runs cannot tell kinship from rapid")
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        ((0.24, 0.245, 0.7), (0.34, 0.35, 0.36), "b took 1.4 times as long as a (0.350 s against 0.245 s)"),
+        ((0.24, 0.245, 9), (0.33, 0.34, 0.35), "b took 1.4 times as long as a (0.340 s against 0.245 s)"),
+        ((0.0014,), (0.0116,), "b took 12 times as long as a (0.012 s against 0.001 s)"),
+        ((0.0001,), (2,), "b took 2 s and a took 0.000 s"),
+        ((1, 2, 2.5), None, "b took at least 35 times as long as a: b did not finish within 70 s, and a"),
+    ],
+    ids=["outlier", "the means have the other order", "rounded", "rounded to zero", "timed out"],
+)
+def test_a_ratio_is_that_of_the_two_figures_beside_it(store, session, first, second, expected):
+    finish(store, session, "a", *first)
+    finish(store, session, "b", *second) if second else fail(store, session, "b")
+    assert expected in tell(store)[0]
+
+
+def test_medians_that_contradict_the_verdict_do_not_stand_alone(store, session):
+    finish(store, session, "a", *[1] * 11, *[9] * 10)
+    finish(store, session, "b", *[1.1] * 21)
+    assert tell(store)[0].endswith("(1.10 s against 1 s), but over all runs b has the lower result.")
 
 
 @pytest.mark.parametrize("is_first", [False, True])

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from html import escape
 from pathlib import Path
 
 import pytest
+from markdown_it import MarkdownIt
 
 from rapid._tools.bench import report
+from rapid._tools.bench.experiments import EXPERIMENTS, SEQUENCES
 from rapid._tools.bench.origin import Origin
 from rapid._tools.bench.plots import plots
 from rapid._tools.bench.runs import load
@@ -91,8 +94,8 @@ def test_a_cold_bootstrap_has_a_table_and_figures_of_its_own(tmp_path: Path) -> 
         cold_bootstrap_of_three(store, session)
         page, summary = report.write(store, tmp_path / "out", compare_commits=True)
     warm, cold = summary.read_text().split("\n## ")[1:3]
-    assert warm.startswith("bootstrap: N processes join at once")
-    assert cold.startswith("bootstrap-cold: N processes are started at once")
+    assert warm.startswith("Forming a cluster from running processes")
+    assert cold.startswith("Starting processes and forming a cluster")
     assert "| 3 | 1 | 2.50 | 3 |" in warm
     assert "| 3 | 1 | 7.50 | 2 |" in cold
     html = page.read_text()
@@ -100,6 +103,27 @@ def test_a_cold_bootstrap_has_a_table_and_figures_of_its_own(tmp_path: Path) -> 
     assert html.count("seconds from the start of the first process to a process") == 1
     assert "since the moment &#x27;started&#x27;" in html
     assert html.count("<svg") == 10
+
+
+@pytest.mark.parametrize(
+    "text", ["<img src=x> &amp;", "*a* _b_ `c` ~~d~~", "[a](b) ![c](d)", "a\\|b\\", "a\n\n# b", "# a"]
+)
+def test_stored_text_stays_text_in_the_markdown(text: str, store: Store, tmp_path: Path) -> None:
+    def render(text: str, store: Store) -> str:
+        session = store.session(replace(ORIGIN, command=text, cpu=text))
+        bootstrap_of_three(store, session, text)
+        store.end(store.begin(session, Plan("bootstrap", text, "1", 3, 2, SETTLE)), FAILED, text)
+        store.end(store.begin(session, Plan(text, "rapid", "1", 3, 1, SETTLE)), FAILED, text)
+        markdown = "\n".join(report._markdown(store, sections(load(store), compare_commits=False)))
+        return MarkdownIt().enable(["table", "strikethrough"]).render(markdown)
+
+    with Store(tmp_path / "plain") as other:
+        expected = render("PLAIN", other).replace("PLAIN", escape(" ".join(text.split())))
+    assert render(text, store) == expected
+
+
+def test_every_experiment_has_a_heading_of_its_own() -> None:
+    assert len({report.HEADINGS[name] for name in EXPERIMENTS if name not in SEQUENCES}) == 12
 
 
 def test_a_failed_run_keeps_its_curve_below_one(tmp_path: Path) -> None:
