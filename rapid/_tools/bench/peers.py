@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -33,6 +34,10 @@ BUILT = find_build_directory()
 
 TOOLCHAIN_MISSING = 3
 """The exit status of a build script that lacks a tool."""
+_UNREACHABLE = re.compile(
+    r"after connection broken by|failed to connect to|dial tcp|Could not transfer artifact"
+)
+"""Matches the output of pip, Go and Maven when they cannot connect to their registry."""
 NEEDS_CHECKOUT = (
     "needs a source checkout, because its build script is not part of the package;"
     " in a checkout, run: pip install --editable '.[bench]'"
@@ -198,6 +203,8 @@ def _build(peer: Peer) -> str | None:
     if done.returncode == TOOLCHAIN_MISSING:
         return errors[-1].removeprefix(f"{peer.folder}: ")
     sys.stderr.write(done.stderr)
+    if _UNREACHABLE.search(done.stderr):
+        return f"its build cannot reach the package registry; check the network and proxy ({errors[-1]})"
     return f"its build failed with status {done.returncode}: {errors[-1]}"
 
 
