@@ -63,6 +63,7 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--peers", type=_parse_peers, default=PEERS, metavar="NAME,...", help=f"or none ({','.join(PEERS)})")
     add("--minutes", type=_parse_count, metavar="N", help="skip the steps that would end after this time")
     add("--pytorch", type=Path, metavar="PYTHON", help="an interpreter with PyTorch, for torchrun")
+    add("--faults-in-turn", action="store_true", help="in faults, run one system at a time")
     add("--small", action="store_true", help="use tiny clusters, to see that everything works")
     add("--out", type=Path, metavar="DIR", help="for results and report (build/paper)")
     add("--again", action="store_true", help="discard the results of the chosen parts first")
@@ -100,7 +101,7 @@ def _run(options: argparse.Namespace, out: Path) -> int:
     machines = measure_capacity(inventory) if inventory else here
     scale = Scale.fit(machines.cores, machines.memory)
     setup = Setup(out, SMALL if options.small else scale, options.peers, inventory, here.cores)
-    setup = replace(setup, pytorch=options.pytorch)
+    setup = replace(setup, pytorch=options.pytorch, faults_in_turn=options.faults_in_turn)
     if options.estimate:
         _print_estimate(_plan(setup, options))
         return 0

@@ -11,7 +11,7 @@ from benchmarks.paper import comparison, page
 from benchmarks.paper.results import STEP, Results, read_runs
 from benchmarks.paper.tables import MixedOrigins, Table
 from rapid._tools.bench import report
-from rapid._tools.bench.answer_plots import plot_answer
+from rapid._tools.bench.answer_plots import plot_layouts
 from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import OK
 from rapid._tools.bench.tables import format_markdown
@@ -79,9 +79,9 @@ def copy_plots(out: Path, figures: Path) -> None:
     ):
         if (out / drawn).exists():
             shutil.copy(out / drawn, figures / name)
-    for section in sections(read_runs(out / "sizes"), compare_commits=False):
-        if (by_size := next(plot_answer(section), None)) is not None:
-            (figures / "bootstrap.svg").write_text(by_size.svg, encoding="utf-8")
+    bootstraps = [*read_runs(out / "separate"), *read_runs(out / "sizes")]
+    if svg := plot_layouts(sections(bootstraps, compare_commits=False)):
+        (figures / "bootstrap.svg").write_text(svg, encoding="utf-8")
 
 
 def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:

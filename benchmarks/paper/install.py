@@ -33,6 +33,7 @@ _WITH_PEERS = {
     "larger",
     "slowed",
     "faults",
+    "separate",
     "sizes",
     "stability",
     "noise",

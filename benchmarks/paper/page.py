@@ -7,9 +7,9 @@ from dataclasses import replace
 from statistics import median
 
 from benchmarks.exclusive.figures import NAMES
-from benchmarks.paper.plan import OURS, RELEASES, VOTERS
+from benchmarks.paper.plan import IN_TURN, OURS, RELEASES, VOTERS
 from benchmarks.paper.results import Results, label
-from benchmarks.paper.tables import Figure, Table
+from benchmarks.paper.tables import Entry, Figure, Table
 from benchmarks.torchrun.scenarios import SCENARIOS
 
 _PLAIN = {
@@ -20,6 +20,7 @@ _PLAIN = {
     "kB/s": ("idle", "idle_bytes", 0.001),
     "PSS, MB": ("idle", "pss_mb", 1.0),
 }
+_SMALL_CHURN = "churn on a cluster of its own"
 _COMPARED = (
     ("warm bootstrap of {}, s", "bootstrap", "bootstrap_seconds", 1.0),
     ("cold bootstrap of {}, s", "bootstrap-cold", "bootstrap_seconds", 1.0),
@@ -27,13 +28,16 @@ _COMPARED = (
     ("removing a killed tenth of {}, s", "crash", "crash_seconds", 1.0),
     ("view changes for that removal", "crash", "crash_views", 1.0),
     ("removing a frozen tenth of {}, s", "freeze", "crash_seconds", 1.0),
+    ("one restart among {}, s", _SMALL_CHURN, "restart_seconds", 1.0),
     ("one restart among {}, s", "churn", "restart_seconds", 1.0),
     ("idle member: % of a core", "idle", "idle_cpu", 1.0),
     ("idle member: kB/s", "idle", "idle_bytes", 0.001),
     ("idle member: PSS, MB", "idle", "pss_mb", 1.0),
     ("idle member: RSS, MB", "idle", "rss_mb", 1.0),
 )
-_HEADLINE = [row for row in _COMPARED if row[1] not in ("churn", "bootstrap-cold") and row[2] != "pss_mb"]
+_HEADLINE = [
+    row for row in _COMPARED if row[1] != "bootstrap-cold" and row[2] not in ("restart_seconds", "pss_mb")
+]
 _HEADLINE_SYSTEMS = [OURS[0], "memberlist", "kinship-raised", "zookeeper"]
 _FAULTS = {
     "loss-in": "80 % inbound loss",
@@ -124,8 +128,15 @@ def _compare(
 
 def peers(results: Results) -> Table:
     """Return all systems side by side."""
-    runs = results.of("plain", "peers", "cold")
+    runs = Results(list(map(_mark_small_churn, results.of("plain", "peers", "cold").entries)))
     return _compare("A plain program and other systems", runs, runs.list_systems())
+
+
+def _mark_small_churn(entry: Entry) -> Entry:
+    """Rename the restart among five. The restart in a lifecycle differs by having the options of a crash."""
+    if entry.run.experiment == "churn" and "fraction" not in entry.run.options:
+        return entry._replace(run=replace(entry.run, experiment=_SMALL_CHURN))
+    return entry
 
 
 def releases(results: Results) -> Table:
@@ -140,6 +151,11 @@ def releases(results: Results) -> Table:
 def bootstrap(results: Results) -> Table:
     """Return the bootstrap at several sizes, for this version, the releases and kinship."""
     return _tabulate_sizes("Warm bootstrap, s", results.of("bootstrap"))
+
+
+def separate(results: Results) -> Table:
+    """Return the bootstrap of up to 500 separate processes, for each system."""
+    return _tabulate_sizes("Warm bootstrap with one process for each member, s", results.of("separate"))
 
 
 def sizes(results: Results) -> Table:
@@ -159,11 +175,12 @@ def _tabulate_sizes(title: str, results: Results) -> Table:
 
 def faults(results: Results) -> Table:
     """Return each system's reaction to faulty links."""
-    runs, method = (
-        results.of("faults"),
-        "On one machine all systems run at once, which counts as others' CPU.",
-    )
-    table = Table("Faulty links", ["fault", *map(label, runs.list_systems())], method=method)
+    runs = results.of("faults")
+    table = Table("Faulty links", ["fault", *map(label, runs.list_systems())])
+    if any(step.run.variant.endswith(IN_TURN) for step in runs.list_steps()):
+        table.options = "--faults-in-turn"
+    else:
+        table.method = "On one machine all systems run at once, which counts as others' CPU."
     for name in (name for name in _FAULTS if name in runs.distinct("experiment")):
         cells = (runs.where(experiment=name, system=system).count_exact() for system in runs.list_systems())
         table.rows.append([_FAULTS[name], *cells])
@@ -334,6 +351,7 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "headline": headline,
     "peers": peers,
     "bootstrap": bootstrap,
+    "separate": separate,
     "sizes": sizes,
     "releases": releases,
     "larger": larger,

@@ -26,6 +26,8 @@ VOTERS = (0, 5)
 CALLS_PYTHON = BUILT / "calls" / "bin" / "python"
 """An interpreter that has both this library and casty."""
 RESULTS = "results.sqlite"
+IN_TURN = ", faults in turn"
+"""Ends the stored description of a setup in which one system at a time meets a faulty link."""
 
 _MEMBERS_PER_CORE = 50
 """For a comparison of systems. This library alone is also measured with twice as many."""
@@ -100,10 +102,11 @@ class Setup:
     jobs: int = 2
     """The number of simulations that run at once."""
     pytorch: Path | None = None
+    faults_in_turn: bool = False
 
     def describe(self) -> str:
         """Return what must stay the same when a run continues, besides code and machine."""
-        return f"{self.scale} on {self.inventory or 'this machine'}"
+        return f"{self.scale} on {self.inventory or 'this machine'}" + IN_TURN * self.faults_in_turn
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,6 +179,7 @@ def _plain(setup: Setup, number: int) -> Batches:
 def _peers(setup: Setup, number: int) -> Batches:
     if setup.peers:
         yield [_bench(setup, "peers", ["lifecycle-long"], setup.peers, setup.scale.nodes, number, 73)], 1
+        yield [_bench(setup, "peers", ["churn"], [*OURS, *setup.peers], 5, number, 12)], 1
 
 
 def _bootstrap(setup: Setup, number: int) -> Batches:
@@ -187,6 +191,13 @@ def _bootstrap(setup: Setup, number: int) -> Batches:
 def _list_compared(setup: Setup) -> list[str]:
     """Return this library and the gossip libraries."""
     return [OURS[0], *(peer for peer in setup.peers if peer.startswith(("memberlist", "kinship")))]
+
+
+def _separate(setup: Setup, number: int) -> Batches:
+    here, peers = replace(setup, inventory=None), _list_compared(setup)  # the machine of _sizes, for one plot
+    options = {"members-per-process": 1, "slow": 1, "settle": 0.5, "limit": 60}
+    for nodes in (3, 6) if setup.scale.is_small else (100, 250, 500):
+        yield [_bench(here, "separate", ["bootstrap"], peers, nodes, number, nodes / 6, **options)], 1
 
 
 def _sizes(setup: Setup, number: int) -> Batches:
@@ -240,7 +251,7 @@ def _faults(setup: Setup, number: int) -> Batches:
         options = {"settle": scale.fault_settle}
         return _bench(setup, "faults", experiments, peers, scale.faulty, number, seconds, **options)
 
-    if setup.inventory is not None:
+    if setup.inventory is not None or setup.faults_in_turn:
         yield [step(FAULTS, [*OURS, *setup.peers])], 1
         return
     # timers dominate these runs, so the systems share the machine, and meet each fault under the same load
@@ -439,9 +450,10 @@ class Part:
 
 PARTS = {
     "plain": Part("bootstrap, idle, crash, freeze and restarts of a plain program", _plain),
-    "peers": Part("the same for the other libraries", _peers),
+    "peers": Part("the same for the other libraries, and a restart among five for all", _peers),
     "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
-    "sizes": Part("bootstrap of 100 to 1,000 with default timers, with memberlist and kinship", _sizes),
+    "separate": Part("bootstrap of 100 to 500 separate processes, with memberlist and kinship", _separate),
+    "sizes": Part("the same for 100 to 1,000 members, with 50 in each process", _sizes),
     "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "slowed": Part("bootstrap and crash of 1,000 and 2,000 on one machine, with slowed timers", _slowed),

@@ -50,6 +50,8 @@ class Table:
     header: Sequence[str]
     rows: list[list[str | Figure]] = field(default_factory=list)
     method: str = ""
+    options: str = ""
+    """The options of ``make paper`` that the caption's command needs."""
 
     def figures(self) -> list[Figure]:
         """Return the cells that come from results."""
@@ -80,7 +82,8 @@ class Table:
         entries, (code, machine) = self.entries(), self.origin()
         counts = sorted({len(figure.entries) for figure in self.figures()})
         count = f"{counts[0]} to {counts[-1]}" if counts[1:] else counts[0]
-        facts = [f"`make paper PARTS={','.join(dict.fromkeys(entry.part for entry in entries))}`"]
+        parts = ",".join(dict.fromkeys(entry.part for entry in entries))
+        facts = [f"`make paper PARTS={parts}{f' OPTIONS={self.options}' * bool(self.options)}`"]
         facts.append("one run" if count == 1 else f"medians of {count} runs")
         if stated is None or code != stated[0]:
             facts.append(f"commit {code}")

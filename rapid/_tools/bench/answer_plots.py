@@ -1,8 +1,8 @@
-"""The two large figures that open a report on a bootstrap. Each has one panel, to suit a narrow window."""
+"""The two large figures that open a report on a bootstrap, and the README's figure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from textwrap import fill
 from typing import TYPE_CHECKING, Any
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 _TIME = "bootstrap_seconds"
 _WIDTH, _HEIGHT, _LINE = 7.0, 4.0, 0.26
 """The inches of a figure without its legend, and those of a line of the legend."""
+_PANEL_WIDTH = 5.0
 _ARROW: dict[str, Any] = {"marker": r"$\uparrow$", "markersize": 16, "linestyle": "none"}
 _FONT = 13
 _LETTERS = 62
@@ -43,7 +44,7 @@ def plot_answer(section: Section) -> Iterator[Plot]:
     """Yield the bootstrap time by size, and the sizes that members saw. Other experiments have neither."""
     if section.conditions.experiment not in START:
         return
-    if timed := [cell for cell in section.cells if cell.column(_TIME) or cell.waits]:
+    if timed := _list_timed(section):
         yield _plot_times(section, timed)
     begin = BEGIN[section.conditions.experiment]
     if begun := [c for c in section.cells if any(run.is_real and run.at(begin) for run in c.counted)]:
@@ -53,7 +54,44 @@ def plot_answer(section: Section) -> Iterator[Plot]:
 
 def _plot_times(section: Section, cells: list[Cell]) -> Plot:
     figure = create_figure(_WIDTH, _HEIGHT)
-    panel, legend = figure.subplots(), dict[str, Any]()
+    panel = figure.subplots()
+    legend, is_wide = _draw_times(panel, section, cells), _scale_time_axis(panel, cells)
+    _finish(figure, panel, section, legend, "members", "seconds until all see all")
+    caption = (
+        "Bootstrap time by size; lower is better. Points are medians of the successful runs, with a line from"
+        f" minimum to maximum; {section.number_of_runs()} of each, {section.failed()} failed in all."
+    )
+    return Plot(render_svg(figure), caption + " Both axes are logarithmic." * is_wide, "time")
+
+
+def plot_layouts(found: Sequence[Section]) -> str | None:
+    """Return an SVG with the bootstrap times of each section, side by side on one time axis.
+
+    Return None if no section has a time.
+    """
+    timed = [(section, cells) for section in found if (cells := _list_timed(section))]
+    if not timed:
+        return None
+    figure = create_figure(_PANEL_WIDTH * len(timed), _HEIGHT + 4 * _LINE)
+    panels = figure.subplots(1, len(timed), sharey=True, squeeze=False)[0]
+    for panel, (section, cells) in zip(panels, timed, strict=True):
+        legend, count = _draw_times(panel, section, cells), cells[0].runs[0].layout.members_per_process
+        title = "one process for each member" if count == 1 else f"{count} members in each process"
+        panel.set_title(title, fontsize=_FONT)
+        _label_axes(panel, "members", "seconds to form a cluster" * (panel is panels[0]))
+        below: dict[str, Any] = {"loc": "upper center", "bbox_to_anchor": (0.5, -0.18)}
+        panel.legend(legend.values(), legend, fontsize=_FONT, frameon=False, **below)
+    _scale_time_axis(panels[0], [cell for _, cells in timed for cell in cells])
+    return render_svg(figure)
+
+
+def _list_timed(section: Section) -> list[Cell]:
+    return [cell for cell in section.cells if cell.column(_TIME) or cell.waits]
+
+
+def _draw_times(panel: Axes, section: Section, cells: list[Cell]) -> dict[str, Any]:
+    """Draw each series' times against the cluster size, and return the entries of the legend."""
+    legend = dict[str, Any]()
     sizes, labels = sorted({cell.nodes for cell in cells}), list(dict.fromkeys(cell.label for cell in cells))
     width = max(2.0, sizes[-1] / sizes[0])
     for number, label in enumerate(labels):
@@ -74,6 +112,12 @@ def _plot_times(section: Section, cells: list[Cell]) -> Plot:
     panel.set_xscale("log")
     panel.set_xticks(sizes, [f"{size:,}" for size in sizes])
     panel.set_xlim(sizes[0] / width**0.12, sizes[-1] * width**0.12)
+    panel.minorticks_off()
+    return legend
+
+
+def _scale_time_axis(panel: Axes, cells: list[Cell]) -> bool:
+    """Fit the vertical axis to these series, and return whether it became logarithmic."""
     shown = [seconds for cell in cells for seconds in (*cell.column(_TIME), *cell.waits)]
     if is_wide := max(shown) > WIDE * min(shown) > 0:
         panel.set(yscale="log", ylim=(min(shown) / 1.5, max(shown) * 1.8))
@@ -82,12 +126,7 @@ def _plot_times(section: Section, cells: list[Cell]) -> Plot:
     else:
         panel.set_ylim(0, 1.12 * max(shown) or 1)
     panel.minorticks_off()
-    _finish(figure, panel, section, legend, "members", "seconds until all see all")
-    caption = (
-        "Bootstrap time by size; lower is better. Points are medians of the successful runs, with a line from"
-        f" minimum to maximum; {section.number_of_runs()} of each, {section.failed()} failed in all."
-    )
-    return Plot(render_svg(figure), caption + " Both axes are logarithmic." * is_wide, "time")
+    return is_wide
 
 
 def _plot_sizes(section: Section, cells: list[Cell], begin: str) -> Plot:
@@ -118,11 +157,15 @@ def _plot_sizes(section: Section, cells: list[Cell], begin: str) -> Plot:
 def _finish(figure: Figure, panel: Axes, section: Section, legend: Mapping[str, Any], x: str, y: str) -> None:
     title = section.qualify(name_case(section.cells[0].runs[0]))
     figure.suptitle(fill(title, _LETTERS), fontsize=_FONT, parse_math=False)
+    _label_axes(panel, x, y)
+    labels = [fill(label, _LETTERS - 6) for label in legend]
+    figure.set_size_inches(_WIDTH, _HEIGHT + _LINE * sum(len(label.splitlines()) for label in labels))
+    figure.legend(legend.values(), labels, loc="outside lower center", fontsize=_FONT, frameon=False)
+
+
+def _label_axes(panel: Axes, x: str, y: str) -> None:
     panel.set_xlabel(x, fontsize=_FONT)
     panel.set_ylabel(y, fontsize=_FONT)
     panel.tick_params(labelsize=_FONT)
     panel.grid(axis="y", color="0.9")
     panel.spines[["top", "right"]].set_visible(False)
-    labels = [fill(label, _LETTERS - 6) for label in legend]
-    figure.set_size_inches(_WIDTH, _HEIGHT + _LINE * sum(len(label.splitlines()) for label in labels))
-    figure.legend(legend.values(), labels, loc="outside lower center", fontsize=_FONT, frameon=False)

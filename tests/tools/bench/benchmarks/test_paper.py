@@ -12,7 +12,7 @@ from benchmarks.paper import execute, install, plan, simulations
 from benchmarks.paper.documents import MARKED, copy_plots, rewrite_pages, write_report
 from benchmarks.paper.page import TABLES
 from benchmarks.paper.plan import PARTS, RESULTS, Part, Scale, Setup, Step, plan_batches
-from benchmarks.paper.results import Results, is_done, read_runs
+from benchmarks.paper.results import STEP, Results, is_done, read_runs
 from benchmarks.paper.tables import MixedOrigins
 from rapid._tools.bench.store import FAILED, MISSING, OK, SPOILED, Plan, Store
 from rapid._tools.bench.tables import format_number
@@ -90,6 +90,41 @@ class TestReport:
         assert "| members | rapid | memberlist |\n|---|---|---|\n| 3 | 2.5 | 2.5 |" in report(tmp_path)[0]
         copy_plots(tmp_path, tmp_path)
         assert "memberlist" in (tmp_path / "bootstrap.svg").read_text()
+
+    def test_separate_and_shared_processes_have_a_table_each_and_share_the_plot(self, tmp_path):
+        add_bootstrap(tmp_path, "separate", "rapid-embedded")
+        with open_store(tmp_path, "sizes") as store:
+            shared = Plan("bootstrap", "memberlist", "1", 6, 1, (("members_per_process", 50), ("slow", 1)))
+            store.end(store.begin(store.session(ORIGIN), shared), OK, measurements={"bootstrap_seconds": 7})
+        tables = [TABLES[name](Results.read(tmp_path)) for name in ("separate", "sizes")]
+        assert [table.format().splitlines()[2:] for table in tables] == [["| 3 | 2.5 |"], ["| 6 | 7 |"]]
+        copy_plots(tmp_path, tmp_path)
+        svg = (tmp_path / "bootstrap.svg").read_text()
+        assert svg.index("one process for each member") < svg.index("50 members in each process")
+
+    def test_the_restart_among_five_has_its_own_row(self, tmp_path):
+        with open_store(tmp_path, "peers") as store:
+            for nodes, options in (80, (("fraction", 0.1),)), (5, ()):
+                run = store.begin(
+                    store.session(ORIGIN), Plan("churn", "rapid-embedded", "1", nodes, 1, options)
+                )
+                store.end(run, OK, measurements={"restart_seconds": nodes / 10})
+        text = report(tmp_path)[0]
+        assert "| one restart among 5, s | 0.50 | - |\n| one restart among 80, s | 8 | - |" in text
+        assert text.count("one restart") == 2, "the headline has neither"
+
+    @pytest.mark.parametrize("in_turn", [False, True])
+    def test_the_caption_of_the_faults_says_how_the_systems_ran(self, tmp_path, in_turn):
+        setup = Setup(tmp_path, Scale(), faults_in_turn=in_turn)
+        assert {batch.jobs for batch in plan_batches(setup, ["faults"], 1)} == {1 if in_turn else 6}
+        with open_store(tmp_path, "faults") as store:
+            for one in (
+                Plan("loss-in", "casty", "1", 3, 1),
+                Plan(STEP, "a", "", 0, 1, variant=setup.describe()),
+            ):
+                store.end(store.begin(store.session(ORIGIN), one), OK, measurements={"is_exact": 0})
+        caption = TABLES["faults"](Results.read(tmp_path)).caption()
+        assert ("PARTS=faults OPTIONS=--faults-in-turn`" in caption) == in_turn != ("at once" in caption)
 
     def test_the_stability_table_gives_the_range_of_view_changes(self, tmp_path):
         with open_store(tmp_path, "stability") as store:
@@ -207,13 +242,13 @@ class TestPlan:
         batches = plan_batches(setup, list(PARTS), 2)
         steps = [(batch.part, step) for batch in batches for step in batch.steps if step.runs]
         for part, step in steps:
-            expected = None if step.name.startswith("noise") or part in ("sizes", "stability") else inventory
+            expected = None if part in ("noise", "separate", "sizes", "stability") else inventory
             assert str(parser.parse_args(step.command[4:]).inventory) == str(expected)
         runs = [(part, run) for part, step in steps for run in step.runs]
-        # six systems twice: four sizes of the lifecycle, four faults and the cold bootstrap;
+        # six systems twice: four sizes of the lifecycle, four faults, a restart and the cold bootstrap;
         # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three;
-        # then the spread bootstrap of two, and four sizes and two lasting faults of three
-        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3 + 2 + 6 * 3)
+        # then the spread bootstrap of two, and seven sizes and two lasting faults of three
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 2) + 3 * 4 + 3 + 2 * 3 + 2 + 9 * 3)
 
     def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
         batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
