@@ -17,7 +17,7 @@ def list_sentences(section: Section) -> list[str]:
     sentences = []
     for nodes in section.sizes():
         cells = [cell for cell in section.cells if cell.nodes == nodes and cell.counted]
-        if any(cell.runs[0].measurements for cell in cells):  # a script's cases are no variants of each other
+        if any(cell.runs[0].measurements for cell in cells):  # a script's rows measure different things
             continue
         own = [pair for pair in pairs if pair.after.nodes == nodes]
         alone = [cell for cell in cells if not any(cell in pair for pair in own)]
@@ -85,7 +85,7 @@ def _divide_as_printed(dividend: float, divisor: float) -> float | None:
 
 
 def _qualify(*cells: Cell) -> str:
-    """Return what weakens a statement about these series, in brackets."""
+    """Return the caveats of these series in brackets, such as failed or disturbed runs."""
     notes = [f"{cell.name}: {cell.trouble}" for cell in cells if cell.trouble]
     if all(cell.trouble == "all disturbed" for cell in cells):
         notes = ["all disturbed"]

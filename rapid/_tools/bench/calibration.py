@@ -22,14 +22,14 @@ Figures = Mapping[str, float]
 """Measured values of a cluster, by name."""
 
 BOOTSTRAP, CRASH = "bootstrap", "crash"
-"""Seconds until all see all, and until all survivors agree."""
+"""The keys of the bootstrap time and of the time to remove killed members."""
 WEIGHTS = {BOOTSTRAP: 1.0, CRASH: 1.0, "bootstrap CPU": 0.3, "settling CPU": 0.3, "crash CPU": 0.3}
-"""How much the deviation of each figure counts."""
+"""The weight of each figure in the error between simulation and measurement."""
 PARAMETERS = (("received", "sent"), ("connected", "accepted"), ("failed",), ("view",), ("view_member",))
 """The costs to fit. Those in one group cannot be told apart by these figures, so they change together."""
 COSTS = tuple(name for names in PARAMETERS for name in names)
 FACTORS = (1.5, 1.25, 1.1)
-"""By how much a cost is changed at a time, in one round after another."""
+"""The step sizes of the search: each round multiplies or divides the costs by the next factor."""
 SEEDS = (1, 2)
 _TIMEOUT = 120.0
 """Virtual seconds that a cluster may take to agree."""
@@ -52,12 +52,12 @@ class Measured:
     nodes: int
     runs: int
     crashed: int
-    """0 when no run had a crash."""
+    """The number of killed members, or 0 if no run had a crash."""
     settle: float
     figures: Figures
 
     def cases(self) -> list[Case]:
-        """The clusters to simulate for these runs."""
+        """Return the clusters to simulate for these runs."""
         return [Case(self.nodes, self.crashed, self.settle, seed) for seed in SEEDS]
 
 
@@ -141,7 +141,7 @@ class Calibration:
         self._workers = workers
 
     def simulate(self, processors: Processors) -> list[Figures]:
-        """The mean figures of the simulated clusters, in the order of the measured ones."""
+        """Return the mean figures of the simulated clusters, in the order of the measured ones."""
         # the largest first, so that the workers finish together
         cases = [case for cluster in reversed(self._clusters) for case in cluster.cases()]
         figures = self._workers.map(simulated, cases, [processors] * len(cases))
@@ -154,7 +154,7 @@ class Calibration:
         ]
 
     def compare(self, processors: Processors) -> list[list[str]]:
-        """A row for each size and figure: the measured value, the simulated one, and its deviation."""
+        """Return a row for each size and figure: the measured and simulated values, and the deviation."""
         return [
             [
                 str(cluster.nodes),
@@ -169,7 +169,7 @@ class Calibration:
         ]
 
     def error(self, processors: Processors) -> float:
-        """The weighted sum of all squared deviations, on a logarithmic scale."""
+        """Return the weighted sum of all squared deviations, on a logarithmic scale."""
         return sum(
             WEIGHTS[name] * log(found[name] / value) ** 2
             for cluster, found in zip(self._clusters, self.simulate(processors), strict=True)
@@ -177,7 +177,7 @@ class Calibration:
         )
 
     def fit(self, processors: Processors) -> Iterator[tuple[Processors, float]]:
-        """Change one cost after the other as long as that reduces the error. Yields each better model."""
+        """Adjust one CPU cost at a time while that reduces the error. Yield each improved model."""
         least = self.error(processors)
         yield processors, least
         for factor in FACTORS:

@@ -17,7 +17,7 @@ CROWDED = Layout(members_per_process=50, slow=10.0)
 """The default for a cluster that this machine cannot run as separate processes."""
 _ALWAYS_SEPARATE = 500
 _PER_CORE = 250
-"""The idle probes of this many members need more time than a core has."""
+"""The number of idle members whose probes alone saturate a core."""
 _PER_CHILD, _SPARE = 3, 10
 """The descriptors that the harness holds for each process, and those that any process has anyway."""
 

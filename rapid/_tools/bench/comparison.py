@@ -32,7 +32,7 @@ COMPARE_HEADERS = (
 
 
 class Pair(NamedTuple):
-    """A series, and the one that it is divided by."""
+    """Two series to compare. A ratio is ``after`` divided by ``before``."""
 
     before: Cell
     after: Cell
@@ -77,7 +77,7 @@ class Pair(NamedTuple):
 
     @property
     def note(self) -> str:
-        """What weakens the comparison."""
+        """The comparison's caveats as text, such as failed or disturbed runs."""
         notes = ["simulated"] * self.after.runs[0].is_simulated
         if any(cell.failed for cell in self):
             notes.append(f"{self.after.failed} against {self.before.failed} failed")
@@ -118,7 +118,7 @@ def pair_series(section: Section) -> Iterator[Pair]:
 
 
 def _list_baselines(run: Run, cells: Sequence[Cell]) -> list[Cell]:
-    """Return the series that a run's could be compared with, the best first."""
+    """Return the series that could be the baseline for this run, the most suitable first."""
     alike = [cell for cell in cells if cell.runs[0].system == run.system]
     if run.origin.side and run.is_own:
         wanted = run.variant, BEFORE
@@ -139,7 +139,7 @@ def tabulate_ratios(found: Iterable[Section]) -> list[list[str]]:
     for section in found:
         name = find_headline(section.conditions.experiment)
         for pair in pair_series(section):
-            if not pair.after.runs[0].measurements:  # a script's cases are no variants of each other
+            if not pair.after.runs[0].measurements:  # a script's rows measure different things
                 _, ratio, verdict = pair.compare(name)
                 case = [
                     section.case,

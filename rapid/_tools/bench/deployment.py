@@ -39,7 +39,7 @@ class Deployment(Protocol):
 
     @property
     def fleet(self) -> Fleet:
-        """The processes and their reports."""
+        """The running processes, with the events that they have printed."""
 
     @property
     def hosts(self) -> Sequence[HostRecord]:
@@ -58,7 +58,7 @@ class Deployment(Protocol):
         """Send a signal to the processes together. Return the time of the signal, or None for now."""
 
     def suspend(self, agents: Sequence[AgentProcess]) -> float | None:
-        """Stop the processes from running, together. Return the time of that, or None for now."""
+        """Stop the processes from running, together. Return the time of the stop, or None for now."""
 
     def measure(self, name: str, agents: Sequence[AgentProcess], *, memory: bool) -> Moment:
         """Measure these processes and their machines. Usage is keyed by ``agent.process.pid``."""

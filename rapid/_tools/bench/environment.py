@@ -1,4 +1,4 @@
-"""Decides which environment variables reach the members, and which are a condition of their runs."""
+"""Decides which environment variables the members inherit, and which are stored with the results."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ _NOT_TEXT = re.compile(
     r"|true|false|nan|n/?a|null|none|inf|#n/a",
     re.IGNORECASE | re.DOTALL,
 )
-"""Text that a spreadsheet or pandas would take for something else."""
+"""Matches text that a spreadsheet or pandas would read as a formula, a number or a date."""
 _TIME = "begun"
 _PHASES = {phase for phases in SEQUENCES.values() for phase in phases}
 
@@ -38,7 +38,7 @@ def list_rows(runs: Iterable[Run]) -> list[Row]:
         _align(list(map(read, runs))) for read in (_identify, _list_options, _list_settings, _describe)
     ]
     taken = {name for part in conditions for row in part[:1] for name in row}
-    # a script may call its measurement like a condition
+    # a script's measurement may have the same name as a column of conditions
     measured = [{"measured_" * (n in taken) + n: v for n, v in _measure(run).items()} for run in runs]
     parts = zip(conditions[0], _align(measured), *conditions[1:], strict=True)
     rows = [{name: value for part in row for name, value in part.items()} for row in parts]
@@ -48,7 +48,7 @@ def list_rows(runs: Iterable[Run]) -> list[Row]:
 
 
 def _list_additions(run: Run) -> Row:
-    """Return the columns that 0.6.0 lacks. They must take neither the place nor the name of another."""
+    """Return the columns added since 0.6.0. They must not move or replace an older column."""
     return {
         "seed": None if run.measurements else run.seed,  # a script has its own
         "platform": run.origin.platform,
@@ -125,7 +125,7 @@ def _list_options(run: Run) -> Row:
 
 
 def _describe(run: Run) -> Row:
-    """Return the code and the machine."""
+    """Return the columns that describe the code and the machine."""
     origin = run.origin
     return {
         "version": run.version or None,

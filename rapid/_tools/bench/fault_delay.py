@@ -1,4 +1,4 @@
-"""When a fault strikes. Probes are aligned to the last view, so a fixed pause would sample one phase."""
+"""Randomizes when a fault begins. After a fixed pause, it would always fall at one point of the probes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from random import Random
 
 PERIOD = 2
-"""After how many probe intervals the probes repeat: a reliable member gets every other one."""
+"""The length of the probe cycle in probe intervals: a reliable member is probed in every second one."""
 
 
 def draw_delays(seed: int, probe_interval: float) -> Iterator[float]:

@@ -40,7 +40,7 @@ class Layout:
         return [range(*ends) for ends in pairwise(sorted({*range(alone + 1), *shared, *doomed, nodes}))]
 
     def annotate(self, name: str) -> str:
-        """Return the name of a result, followed by this layout unless it is plain."""
+        """Append this layout to a name, unless members have separate processes and default timers."""
         return name if self.is_plain else f"{name} ({self})"
 
     def __str__(self) -> str:

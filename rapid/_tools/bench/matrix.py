@@ -1,4 +1,4 @@
-"""Plans the runs."""
+"""Expands the options of ``rapid bench run`` into an ordered list of runs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from rapid._tools.bench.sweep import Variant
 from rapid._tools.bench.virtual import MODELS, SIMULATED
 
 PAUSES = {"settle": 5.0, "window": 60.0}
-"""The default seconds with the default timers. They are meant as a number of probes."""
+"""The default ``--settle`` and ``--window``. They grow with slower timers, to span as many probes."""
 
 
 class _Series(NamedTuple):
@@ -41,9 +41,9 @@ class Matrix:
     options: Mapping[str, float]
     limit: float | None
     layouts: Mapping[int, Layout] = field(default_factory=dict)
-    """By size. Other sizes have the plain layout."""
+    """The layout for each cluster size. Other sizes have a process for each member, and default timers."""
     predicts: bool = False
-    """Whether the model predicts the runs whose layout is not plain."""
+    """Whether the simulator also predicts the runs that share processes or slow their timers."""
     variants: Sequence[Variant] = (Variant(),)
     baseline: str | None = None
     """The version of the package that runs in turn with the measured one."""
@@ -78,7 +78,7 @@ class Matrix:
 
     @property
     def _pace(self) -> float:
-        """The factor of the default pauses. All variants pause alike, or they could not be compared."""
+        """The factor for the default pauses. It is the same for all variants, to keep them comparable."""
         return float(max(1.0, *(variant.changes.get("probe_interval", 1.0) for variant in self.variants)))
 
     def _simulations(self, version: str) -> Iterator[Plan]:

@@ -21,7 +21,7 @@ from rapid.settings import Settings
 _LIBRARIES = ("grpcio", "protobuf", "structlog", "uvloop", "xxhash")
 BEFORE, AFTER = "before", "after"
 LIMIT = 120.0
-"""The default seconds for a step. They are slowed like the timers."""
+"""The default timeout of an experiment's step, in seconds. ``--slow`` multiplies it."""
 
 
 class Circumstances(NamedTuple):
@@ -33,7 +33,7 @@ class Circumstances(NamedTuple):
     libraries: str
     environment: str
     limit: float | None
-    """None if it has the default value, or was not recorded."""
+    """The value of ``--limit``, or None if it has the default value or was not recorded."""
 
     def describe(self) -> dict[str, str]:
         """Return a text for each field, which is empty if the field has no content."""
@@ -70,7 +70,7 @@ class Origin:
     sources: str = ""
     """The digest of the package at the start. This field and the next are empty in formats 1 to 4."""
     environment: str = "{}"
-    """The members' variables that change their speed, as JSON."""
+    """The environment variables that affect the members' speed, as JSON."""
     step_limit: float | None = None
     """The value of ``--limit``, if it was given. It decides which slow runs count as failed."""
     side: str = ""

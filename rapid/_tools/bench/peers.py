@@ -72,7 +72,7 @@ class Peer:
         gives_up: Whether a join times out, so that the agent needs ``--join-timeout``.
         lists_members: Whether the agent prints member lists, and accepts ``--no-members``.
         voters: The number of members that vote, which are the first to start. 0 means all.
-        footprint: What it needs of a machine. Where that was not measured, a smaller peer's stands in.
+        footprint: Its memory and descriptor needs. A peer that was not measured has another's figures.
     """
 
     name: str
@@ -126,7 +126,7 @@ class Peer:
         return [*program, *listen, "--seed", seed, *self.options, *options]
 
     def role_options(self, index: int) -> list[str]:
-        """Return the options of the member at this place in the order of starts."""
+        """Return ``--no-vote`` if the member that starts at this index is not among the voters."""
         return ["--no-vote"] if 0 < self.voters <= index else []
 
     def server_command(self, listen: str, data: Path, *options: str, built: Path = BUILT) -> list[str]:

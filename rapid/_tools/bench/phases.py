@@ -12,11 +12,11 @@ from rapid._tools.bench.store import FAILED, MISSING, OK
 from rapid._tools.bench.trial import SERVER
 
 NOT_REACHED = "the cluster failed in"
-"""Begins the problem of a phase that follows a failed one."""
+"""The prefix of the error of a phase that never ran, because an earlier phase failed."""
 
 
 def name_outcome(run: Run) -> str:
-    """Return the outcome for a reader, who must not take a phase after a failure for an absent library."""
+    """Return the outcome to display: "not reached" for a skipped phase, as "missing" means not installed."""
     is_skipped = run.outcome == MISSING and (run.problem or "").startswith(NOT_REACHED)
     return "not reached" if is_skipped else run.outcome
 

@@ -21,7 +21,7 @@ EXPERIMENTS = ("bootstrap", "crash", "freeze", "bootstrap-crash")
 _STEP = 0.5
 """Virtual seconds between two updates of the progress."""
 _PATIENCE = 3
-"""The simulation of a step may take this many times the limit of the real one."""
+"""Simulating a step may take this many times ``--limit``, in real time."""
 
 
 class Prediction:

@@ -8,7 +8,7 @@ from rapid._tools.bench.tables import NOTHING
 
 SYSTEMS = ("Rapid", "Rapid-C", "Memberlist", "ZooKeeper")
 Published = Mapping[int, Sequence[str]]
-"""By size, a value for each of the systems. A tilde marks one that was read off a chart."""
+"""For each cluster size, the paper's value for each system. A tilde marks one read off a chart."""
 
 BOOTSTRAP_SECONDS = {1000: (30, 38, 43, 33), 2000: (50, 80, 100, 160)}
 BOOTSTRAP: Published = {nodes: [f"~{value}" for value in row] for nodes, row in BOOTSTRAP_SECONDS.items()}
@@ -29,7 +29,7 @@ def find_counterpart(system: str) -> int | None:
 
 
 def quote(values: Published, system: str, nodes: int) -> str:
-    """Return the paper's value at the nearest size, which is named if it differs."""
+    """Return the paper's value for the nearest cluster size, and name that size if it differs."""
     index, size = find_counterpart(system), min(values, key=lambda size: abs(size - nodes))
     if index is None or values[size][index] == NOTHING:
         return NOTHING

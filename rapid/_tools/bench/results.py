@@ -205,7 +205,7 @@ def noise(run: Run) -> Values:
 
 
 def _whole_after(process: Process, size: int, healed: float) -> Time:
-    """Return the seconds from the repair until the process had this size for good; None if it did not."""
+    """Return the seconds from the repair until the process reached and kept this size, or None."""
     final = list(takewhile(lambda view: view[1] == size, reversed(process.views)))
     return max(0.0, final[-1][0] - healed) if final else None
 
@@ -238,7 +238,7 @@ TIMES: dict[str, Callable[[Run], list[Time]]] = {
 
 
 def compute_values(run: Run) -> Values:
-    """Return the numbers of a run: those that a script has stored, or those that its observations give."""
+    """Return a run's results: those that a script has stored, or else those computed from its records."""
     return run.measurements or (VALUES[run.experiment](run) if run.experiment in VALUES else {})
 
 
@@ -250,6 +250,7 @@ def measure_wait(run: Run) -> float | None:
     if run.experiment not in ("bootstrap", COLD, "crash", "freeze"):
         return None
     begin, end = run.at(BEGIN[run.experiment]), run.at("failed")
+    # results files hold this prefix, so the wording of the timeout's error is frozen
     if begin is None or end is None or not (run.problem or "").startswith("timed out"):
         return None
     # the last view may have come between the timeout and its record

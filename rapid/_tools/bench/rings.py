@@ -1,4 +1,4 @@
-"""Counts the rings on which one member observes another, which are the weight of its reports."""
+"""Counts the rings on which one member observes another. Its alert counts once for each such ring."""
 
 from __future__ import annotations
 

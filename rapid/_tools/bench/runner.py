@@ -32,13 +32,13 @@ from rapid.errors import RapidError
 from rapid.settings import Settings
 
 MODELLED = "modelled"
-"""Counts the predictions, whatever their outcome: a predicted failure is not a failed run."""
+"""The outcome under which all predictions are counted, since a predicted failure is not a failed run."""
 STORED = "already stored"
 """The outcome of a plan that was skipped on resuming. It is counted, but never written."""
 
 
 class Baseline(NamedTuple):
-    """Where the plans with ``is_baseline`` run, and the session that stores them."""
+    """The testbed and the stored session of the version that ``--against`` names."""
 
     testbed: Testbed
     session: int

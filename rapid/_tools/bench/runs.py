@@ -16,7 +16,7 @@ from rapid._tools.bench.trial import SERVER
 from rapid._tools.bench.virtual import CAVEATS
 
 Time = float | None
-"""Seconds, or None for never."""
+"""The seconds until an event, or None if it never happened."""
 OWN_SYSTEMS = {*(peer.name for peer in PEERS if peer.module), *CAVEATS}
 
 
@@ -40,7 +40,7 @@ class Process:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A moment as it was stored: counters, and by process the CPU seconds, RSS and PSS."""
+    """A stored snapshot of a run: the machine's counters, and each process's CPU seconds, RSS and PSS."""
 
     name: str
     at: float
@@ -71,16 +71,16 @@ class Run:
     measurements: dict[str, float] = field(default_factory=dict)
     changes: str = "{}"
     settings: str | None = None
-    """As the members reported them, in JSON. Other libraries and formats 1 to 4 have none."""
+    """The settings that the members reported, as JSON. Other libraries and formats 1 to 4 have none."""
     sources: str | None = None
     id: int = 0
     begun: float = 0.0
     seed: int | None = None
-    """Formats 1 to 5 have none."""
+    """The random seed. Files of formats 1 to 5 have none."""
 
     @property
     def is_own(self) -> bool:
-        """Whether it ran the version of its origin, and not another library or a release."""
+        """Whether it measured the commit of its session, rather than another library or a release."""
         return self.system in OWN_SYSTEMS
 
     @property
@@ -89,19 +89,19 @@ class Run:
         return self.system in CAVEATS
 
     def describe(self, *, with_version: bool = False) -> str:
-        """Return the system with its variant, and with its side if two versions ran in turn."""
+        """Return the system with its variant, and with "before" or "after" if two commits ran."""
         side = f"({self.origin.side}: {self.origin.code})" if self.origin.side and self.is_own else ""
         return " ".join(filter(None, (self.system, self.version * with_version, self.variant, side)))
 
     @property
     def deviation(self) -> str:
-        """Its variant without the defaults. Runs with equal settings have the same, whatever their labels."""
+        """The variant's label without settings at their defaults, so that equal settings give one label."""
         defaults = read_defaults(self.origin, self.system)
         return name_deviation(self.variant, json.loads(self.changes), defaults)
 
     @property
     def circumstances(self) -> Circumstances:
-        """The conditions that have nothing to do with the code."""
+        """The run's conditions other than the code, such as the machine and the libraries."""
         return self.origin.find_circumstances(self.layout.slow)
 
     @property

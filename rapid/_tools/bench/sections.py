@@ -24,7 +24,7 @@ _WORDING = {repr(KeyboardInterrupt()): "stopped by Ctrl-C or a signal"}
 class Conditions:
     """The conditions that all runs of a section share.
 
-    ``code`` names both versions if two ran in turn, and is None when all commits are compared.
+    ``code`` is the commit. It names both if two ran in turn, and is None when all commits are compared.
     """
 
     experiment: str
@@ -57,11 +57,11 @@ class Conditions:
 
 
 class Cell:
-    """All runs of one series at one size. ``suffix`` tells it from series that would have the same label."""
+    """The runs of one series (a system and its settings) at one size. ``suffix`` makes its label unique."""
 
     def __init__(self, runs: Sequence[Run], suffix: str = "", distinction: str = "") -> None:
         self.distinction = distinction
-        """The conditions in which its section differs from others that look the same."""
+        """The conditions that distinguish its section from other sections of the same experiment."""
         self.name = runs[0].describe() + suffix
         self.label = runs[0].describe(with_version=True) + suffix
         self.nodes = runs[0].nodes
@@ -84,7 +84,7 @@ class Cell:
 
     @property
     def disturbance(self) -> str:
-        """What became of the runs that other programs disturbed; empty if there are none."""
+        """A note on the runs that other programs disturbed; empty if there are none."""
         if self.disturbed == len(self.successful):
             return "all disturbed" * bool(self.disturbed)
         return f"{self.disturbed} disturbed, left out" * bool(self.disturbed)
@@ -99,12 +99,12 @@ class Cell:
 
     @property
     def tally(self) -> str:
-        """``outcome`` with the disturbed runs."""
+        """The text of the column "runs": the number of runs by outcome, and a note on disturbed runs."""
         return f"{self.outcome} ({self.disturbance})" if self.disturbed else self.outcome
 
     @cached_property
     def values(self) -> list[Values]:
-        """The numbers of each used run. The problems of the others are listed beside them."""
+        """The results of each run in ``used``, by quantity."""
         return list(map(compute_values, self.used))
 
     @cached_property
@@ -151,7 +151,7 @@ class Section:
         return f"{experiment} ({START[experiment]})" if experiment == "bootstrap" else experiment
 
     def qualify(self, title: str) -> str:
-        """Return a title with the conditions in which this section differs from others that look the same."""
+        """Append the conditions that distinguish this section from others of its experiment to a title."""
         return "; ".join(filter(None, (title, self.cells[0].distinction)))
 
     def columns(self) -> list[str]:
@@ -237,13 +237,13 @@ def tell_apart(found: Sequence[Section]) -> list[str]:
 
 
 def list_caveats(cells: Iterable[Cell]) -> list[str]:
-    """Return what the simulations among these series leave out."""
+    """Return the caveat of each simulated system among these series."""
     systems = (cell.runs[0].system for cell in cells)
     return list(dict.fromkeys(CAVEATS[system] for system in systems if system in CAVEATS))
 
 
 def _make_cells(runs: Sequence[Run], suffix: str, distinction: str) -> Iterator[Cell]:
-    """Divide runs with the same label by their size, and by what their members reported to run."""
+    """Group runs of one label by cluster size, and by the settings and sources that members reported."""
     reports = [_read_report(run) if run.settings or run.outcome == OK else None for run in runs]
     known = [report for report in reports if report is not None] or [{}]
     names = dict.fromkeys(name for report in known for name in report)

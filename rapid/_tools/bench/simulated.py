@@ -1,6 +1,6 @@
 """The same experiments in the simulator, for sizes that need more processes than a machine can run.
 
-Time is virtual and computation takes none of it, so the results show the protocol's share alone.
+Computation takes no virtual time, so the results show only the protocol's own delays.
 """
 
 from __future__ import annotations

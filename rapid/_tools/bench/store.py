@@ -19,7 +19,7 @@ from rapid.errors import RapidError
 
 RUNNING, OK, FAILED, MISSING, INTERRUPTED = "running", "ok", "failed", "missing", "interrupted"
 SPOILED = "spoiled"
-"""The outcome of a run in which a host failed, or whose members ran something else than they were asked to.
+"""The outcome of a run in which a host failed, or whose members had other settings or code than planned.
 Its measurements are stored, but no figure uses them."""
 _BUSY_TIMEOUT = 120.0
 """Seconds to wait for another benchmark that writes to the same file."""
@@ -35,7 +35,7 @@ class Process:
     killed: float | None
     group: int
     views: tuple[tuple[float, int], ...]
-    """Times and sizes."""
+    """The time and the size of each view that it reported."""
     removals: tuple[tuple[float, str], ...] = ()
     """Times and names of members that were in one of its views and not in the next."""
     host: str | None = None
@@ -56,7 +56,7 @@ class HostRecord:
 
 @dataclass(frozen=True, slots=True)
 class Reported:
-    """What the members of a run say that they run: their settings as JSON, and a digest of their package."""
+    """The members' own report: their settings as JSON, and a digest of the package that they imported."""
 
     settings: str
     sources: str | None
@@ -78,7 +78,7 @@ class Plan:
     is_baseline: bool = False
     """Whether it runs the version of ``--against``."""
     seed_offset: int = field(default=0, compare=False)
-    """Skips the seeds that stored runs have used."""
+    """Shifts the random seed past the seeds that stored runs have used."""
 
     @property
     def seed(self) -> int:

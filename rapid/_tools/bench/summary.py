@@ -45,7 +45,7 @@ def summary(sections: Sequence[Section]) -> tuple[Sequence[str], list[list[str]]
 
 
 def _count_failures(cell: Cell, section: Section, sections: Sequence[Section]) -> tuple[int, int]:
-    """Return the failed and all runs of a series under any limit, so that a higher one erases no failure."""
+    """Count a series' failed and total runs under every ``--limit``, so that raising it hides no failure."""
     alike = [
         other
         for one in sections

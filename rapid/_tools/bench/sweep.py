@@ -43,7 +43,7 @@ def name_deviation(label: str, changes: Changes, defaults: Changes) -> str:
 
 
 def parse_axis(text: str, warn: Callable[[str], None] = lambda _: None) -> list[Changes]:
-    """Return the alternatives in one ``--vary``. Raises ValueError, which names the cause."""
+    """Return the values that one ``--vary`` lists. Raises ValueError, which names the cause."""
     left, equals, right = text.partition("=")
     if not equals or "=" in right:
         raise ValueError(f"{text!r}: expected {_EXAMPLE}; repeat --vary for further settings")

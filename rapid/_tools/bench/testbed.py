@@ -46,7 +46,7 @@ class Testbed(Protocol):
         """Return the digest of the package that members imported from this directory after a unix time."""
 
     def deploy(self, label: str, count: int, *, faults: bool) -> AbstractAsyncContextManager[Deployment]:
-        """Provide for one run of ``count`` processes, and end them all afterwards.
+        """Return a context with a deployment for ``count`` processes, which ends them all on exit.
 
         ``label`` names the run's logs. ``faults`` tells whether the run will drop packets. Raises
         HostError if a host fails.

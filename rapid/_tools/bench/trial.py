@@ -69,7 +69,7 @@ class Trial:
         self._spread = dict(plan.options).get("spread", 0.0)
         rng = random.Random(plan.seed)
         self._delays = [0.0, *(self._spread * rng.random() for _ in range(plan.nodes - 1))]
-        """The seconds by which each member joins later than it could."""
+        """The delay of each member's join in seconds, for ``--spread``."""
         self.moments: list[Moment] = []
         self.deployment = deployment
         self._progress = progress
@@ -97,7 +97,7 @@ class Trial:
         return len(self.members)
 
     def choose_victims(self, count: int) -> list[AgentProcess]:
-        """Return the processes of this many members. Of a few voters, a majority is spared."""
+        """Choose this many members to fail. If only some members vote, a majority of those survives."""
         return self.random.sample(self.members[min(self.peer.voters, self.nodes) // 2 + 1 :], count)
 
     def processes(self) -> list[Process]:
@@ -211,7 +211,7 @@ class Trial:
         """Start a member. With ``wait`` it joins only when it is released."""
         options = ["--wait", "--exit-with-stdin"] if wait else ["--exit-with-stdin"]
         if self._faulty is None and self.peer.lists_members:
-            # the lists of members are worth their cost only where the wrong member may be removed
+            # printing member lists is costly, and only the fault experiments need to know who was removed
             options.append("--no-members")
         options += self._list_setting_options(self.limit)
         started = list(dict.fromkeys(str(each.agent) for each in self._participants if each.role != SERVER))
@@ -277,7 +277,7 @@ class Trial:
             await self.deployment.fleet.until_each(condition, agents, self.limit, missing)
 
     async def delay_fault(self) -> None:
-        """Wait for a random phase of the probes."""
+        """Wait for a random part of the probe cycle, so that faults do not always begin at one point."""
         await self.wait(next(self._fault_delays), "settling")
 
     async def wait(self, seconds: float, why: str) -> None:
@@ -300,7 +300,7 @@ class Trial:
         self._postpone_moment(at)
 
     def _postpone_moment(self, at: float | None) -> None:
-        """Move the last moment to the time of its action, which several hosts must agree on in advance."""
+        """Date the last measurement to the instant for which the hosts have scheduled a release or kill."""
         if at is not None:
             self.moments[-1] = replace(self.moments[-1], at=at)
 

@@ -1,4 +1,4 @@
-"""Names the systems that run in virtual time, and says what their times leave out."""
+"""The system names of simulated runs, and the caveats that reports print beside their times."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ from rapid._tools.bench.peers import BUILT, Peer, find_sources
 from rapid.errors import RapidError
 
 PLACEHOLDER = "@SOFTWARE@"
-"""Stands in launchers for the directory into which the host unpacks the archive."""
+"""The text in launcher scripts that a host replaces with the directory of the unpacked archive."""
 _JAVA_MODULES = "java.se,jdk.unsupported,jdk.management,jdk.jfr"
 _SYSTEM_JAR = re.compile(r"/usr/share/java/[\w.-]+\.jar")
 

@@ -43,5 +43,5 @@ def error_over_run(before: Clock, after: Clock) -> float:
 
 
 def proven_shift(before: Clock, after: Clock) -> float:
-    """Return the change of the offset that the errors of the measurements do not explain."""
+    """Return by how much a clock's offset has changed, beyond the error of the two measurements."""
     return max(0.0, abs(after.offset - before.offset) - before.error - after.error)

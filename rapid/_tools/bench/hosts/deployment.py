@@ -116,7 +116,7 @@ class RemoteDeployment:
         task = asyncio.current_task()
         assert task is not None, "a coroutine runs in one"
         if self._task is None:
-            task.uncancel()  # by _interrupt
+            task.uncancel()  # _interrupt has cancelled the task
         self._task = None
         try:
             self._finish()
@@ -202,7 +202,7 @@ class RemoteDeployment:
         if event["event"] == "alive":
             return
         if event["event"] == "problem":
-            # noted here, because the run may end before its loop turns again
+            # record it in this thread, because the run may end before its event loop handles the event
             self._problems.append(str(host.link.error(event["cause"])))
             action = self._interrupt
         with suppress(RuntimeError):  # the run has ended

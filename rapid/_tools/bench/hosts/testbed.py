@@ -1,4 +1,4 @@
-"""The hosts of an inventory as a testbed: installs the software, provides for runs, and fetches the logs."""
+"""The hosts of an inventory as a testbed: installs the software, deploys each run, and fetches the logs."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class RemoteTestbed:
             raise HostError(f"{problem}\nthe finished runs are stored; continue with --resume") from problem
 
     def identify(self, package: str, since: float) -> str | None:
-        """Only the package that was copied to the hosts is known here."""
+        """Return the digest of the package that was copied to the hosts, if this is its directory."""
         return self.origin.sources if package.endswith("/software/source/rapid") else None
 
     def deploy(self, label: str, count: int, *, faults: bool) -> RemoteDeployment:
