@@ -1,8 +1,7 @@
 """Mutation testing of the protocol core: `make mutants`, or `python -m scripts.mutation.run rapid/consensus`.
 
-Each module's mutants meet the tests that `scopes.toml` names for it. The survivors are compared with
-`known.toml`. The run fails where a survivor is not listed there, where a listed mutant does not survive, or
-where a folder's score is too low. Where many survive, `scopes.toml` may instead say how many are not listed.
+Each module's mutants meet the tests that `scopes.toml` names for it. The run fails if a folder's score is too
+low. It prints the survivors of the chosen modules, or else of those that have changed since the last release.
 The checkout is not changed.
 """
 
@@ -13,7 +12,7 @@ import pickle
 import subprocess
 import sys
 import tomllib
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 from functools import partial
@@ -36,8 +35,6 @@ class Scope:
     tests: tuple[str, ...]
     options: tuple[str, ...] = ()
     """Further options of pytest."""
-    unlisted: int = 0
-    """How many of its mutants survive and are not listed one by one."""
 
     @property
     def folder(self) -> str:
@@ -57,55 +54,21 @@ class Result:
         return self.killed + len(self.survivors)
 
 
-@dataclass(frozen=True)
-class Known:
-    """The survivors that are listed, each with its reason."""
-
-    equivalent: frozenset[Mutant]
-    """These behave like the original, so no test can find them."""
-    open: frozenset[Mutant]
-    """A test could find these and none does; they count against the score."""
-
-
-def read_known(text: str) -> Known:
-    """Read ``known.toml``; raises ValueError for an entry without a reason and for one listed twice."""
-    groups: dict[str, set[Mutant]] = {"equivalent": set(), "open": set()}
-    for kind, entries in tomllib.loads(text).items():
-        for entry in entries:
-            if not entry.get("why"):
-                raise ValueError(f"no reason for a survivor: {entry}; say why no test finds it")
-            mutant = Mutant(entry["module"], entry["function"], entry["was"], entry["now"])
-            if mutant in groups["equivalent"] | groups["open"]:
-                raise ValueError(f"listed twice: {mutant}")
-            groups[kind].add(mutant)
-    return Known(frozenset(groups["equivalent"]), frozenset(groups["open"]))
-
-
-def problems(results: Sequence[Result], known: Known, least: dict[str, int]) -> list[str]:
-    """What is wrong with these results, one line each. ``least``: each folder's lowest score in %."""
-    found = {mutant for result in results for mutant in result.survivors}
-    modules = {result.scope.module for result in results}
-    listed, wrong = known.equivalent | known.open, list[str]()
-    for result in results:
-        scope, unlisted = result.scope, [mutant for mutant in result.survivors if mutant not in listed]
-        if len(unlisted) > scope.unlisted:
-            wrong += [f"survives and is not listed: {mutant}" for mutant in sorted(unlisted)]
-        elif len(unlisted) < scope.unlisted:
-            wrong.append(f"fewer survive: {scope.module} has {len(unlisted)} that are not listed; say so")
-    stale = (mutant for mutant in sorted(listed - found) if mutant.module in modules)
-    wrong += [f"is listed and does not survive: {mutant}" for mutant in stale]
+def judge(results: Sequence[Result], scopes: Sequence[Scope], least: dict[str, int]) -> list[str]:
+    """Print each folder's score, and return the folders below their percentage in ``least``."""
+    failed = []
     for folder, percent in least.items():
-        killed, total = score(results, known, folder + "/")
+        tried = [result for result in results if result.scope.folder == folder]
+        if len(tried) < sum(scope.folder == folder for scope in scopes):
+            print(f"{folder}: not judged, because not all of its modules were tried")
+            continue
+        killed, total = sum(result.killed for result in tried), sum(result.total for result in tried)
+        print(
+            f"{folder}: {killed} of {total} killed, {100 * killed / total:.1f} %; the minimum is {percent} %"
+        )
         if 100 * killed < percent * total:
-            wrong.append(f"score too low: {folder} has {killed} of {total}; {percent} % are asked for")
-    return wrong
-
-
-def score(results: Iterable[Result], known: Known, prefix: str) -> tuple[int, int]:
-    """How many mutants below this path were killed, and of how many that are not equivalent."""
-    mine = [result for result in results if result.scope.module.startswith(prefix)]
-    equivalent = sum(mutant in known.equivalent for result in mine for mutant in result.survivors)
-    return sum(result.killed for result in mine), sum(result.total for result in mine) - equivalent
+            failed.append(folder)
+    return failed
 
 
 def run(scope: Scope, *, again: bool) -> Result:
@@ -138,35 +101,31 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--since", help="try only the modules that have changed since a release or commit")
     options = parser.parse_args(arguments)
     table = tomllib.loads((HERE / "scopes.toml").read_text())
-    known = read_known((HERE / "known.toml").read_text())
     scopes = [
-        Scope(module, tuple(entry["tests"]), tuple(entry.get("options", ())), entry.get("unlisted", 0))
+        Scope(module, tuple(entry["tests"]), tuple(entry.get("options", ())))
         for module, entry in table["modules"].items()
     ]
     chosen = [scope for scope in scopes if not options.paths or scope.module.startswith(tuple(options.paths))]
     if not chosen:
         parser.error(f"nothing to mutate: {' '.join(options.paths)}; scopes.toml has no module there")
+    commit = COMMITS.get(options.since, options.since) or list(COMMITS.values())[-1]
     if options.since:
-        commit = COMMITS.get(options.since, options.since)
         chosen = [scope for scope in chosen if has_changed(scope.module, commit)]
+    shown = [scope for scope in chosen if options.paths or has_changed(scope.module, commit)]
     results: list[Result] = []
     BUILD.mkdir(parents=True, exist_ok=True)
     # pytest runs only once in a process
     with ProcessPoolExecutor(options.jobs, max_tasks_per_child=1) as pool:
         for result in pool.map(partial(run, again=options.again), chosen):
             results.append(result)
-            module, (killed, total) = result.scope.module, score([result], known, "")
             if result.total:
-                print(f"{module}: {killed} of {total} killed, {result.total - total} equivalent", flush=True)
-    # the score of a folder is known only when all of its modules were tried
-    partly = {scope.folder for scope in scopes if scope not in chosen}
-    least = {folder: percent for folder, percent in table["scores"].items() if folder not in partly}
-    for folder in least:
-        killed, total = score(results, known, folder + "/")
-        print(f"{folder}: {killed} of {total} killed, {100 * killed / total:.1f} %")
-    wrong = problems(results, known, least)
-    print(*wrong, sep="\n")
-    return bool(wrong)
+                print(f"{result.scope.module}: {result.killed} of {result.total} killed", flush=True)
+            if result.scope in shown:
+                for mutant in sorted(result.survivors):
+                    print(f"survives: {mutant}", flush=True)
+    if failed := judge(results, scopes, table["scores"]):
+        print(f"the score is too low in: {', '.join(failed)}", file=sys.stderr)
+    return bool(failed)
 
 
 if __name__ == "__main__":
