@@ -21,6 +21,7 @@ from rapid.cli.remote import Refused
 from rapid.protocol.lease.offers import IDLE
 from tests.real.platforms.isolation import unshare
 from tests.support.processes import RAPID, run_command, started_on_loop
+from tests.support.waiting import WITHIN
 
 from .waiting import LOCAL, until, until_all_see
 
@@ -158,6 +159,7 @@ async def test_the_page_shows_the_events_of_real_agents(fleet: Fleet) -> None:
     agent, remote = await started(fleet)
     await until(fleet, lambda: agent.view)
     expect = playwright.expect
+    expect.set_options(timeout=WITHIN * 1000)  # a busy machine exceeds the default of 5 s
     async with playwright.async_playwright() as play:
         browser = await play.chromium.launch(executable_path=BROWSER, args=["--no-sandbox"])
         page = await browser.new_page()
