@@ -126,10 +126,11 @@ kubernetes: $(VENV)/.installed-dev kubernetes-servers
 prometheus: $(VENV)/.installed-dev prometheus-servers
 	PATH="$$PATH:$(PROMETHEUS)/usr/bin" $(BIN)/python -m pytest -m prometheus $(PYTEST_FLAGS) tests/real/deploy
 
-## placement with its tables in a real PostgreSQL server
+## placement, shared pools and the fencing recipe with a real PostgreSQL server
 postgres: $(VENV)/.installed-dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
-	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/features/work/test_shared_pools.py tests/features/work/test_libraries.py
+	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/features/work/test_shared_pools.py tests/features/work/test_libraries.py \
+		tests/repo/docs/test_fencing.py
 
 # OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
 ## calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux
