@@ -9,6 +9,8 @@ from math import inf
 
 import pytest
 
+from rapid._member.runtime.leave_budget import NOT_LEFT
+
 from .kubernetes.installation import SHARDS, WORKLOADS, Installation, install, is_rolled_out
 from .kubernetes.terms import overlaps
 from .processes import wait_until
@@ -77,6 +79,11 @@ def test_a_failed_rollout_beside_one_replica(shop):
     patch = {"spec": {"template": {"spec": {"containers": containers}}}}
     shop.kubectl("patch", "deployment/shop", f"--patch={json.dumps(patch)}")
     wait_until(lambda: any(worker.exits for worker in shop.pods().values()), shop.describe)
+    # the broken pod holds half of the votes, so the cluster ends if it cannot leave
+    (broken,) = (worker for worker in shop.pods().values() if worker is not healthy)
+    assert NOT_LEFT not in broken.log.read_text(), (
+        "the healthy pod was silent for exit_timeout; is CPU short?"
+    )
     assert shop.read(healthy, "view")[-2]["size"] == 2, "the broken pod has joined"
     shop.kubectl("rollout", "undo", "deployment/shop")
     assert shop.scale(1) == before
