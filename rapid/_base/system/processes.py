@@ -24,6 +24,13 @@ _OPEN_MAX = 10240
 """The descriptors that any macOS grants. It calls its hard limit infinite, but may refuse more."""
 
 
+def find_python() -> str:
+    """Return an interpreter. Where one is embedded, as in uWSGI, ``sys.executable`` names the server."""
+    if os.path.basename(sys.executable).startswith(("python", "pypy")):
+        return sys.executable
+    return os.path.join(sys.exec_prefix, "bin", f"python3.{sys.version_info.minor}")
+
+
 def split_command(line: str) -> list[str]:
     """Split a command line as a POSIX shell does. On Windows, a backslash escapes only a double quote."""
     if sys.platform == "win32":

@@ -1,11 +1,18 @@
-"""Finds keys, signatures and extensions in a chain that OpenSSL accepts and gRPC's BoringSSL does not."""
+"""Finds keys, signatures and extensions in a chain that OpenSSL accepts and BoringSSL does not.
+
+These rules refuse nothing. They spare an ordinary chain the handshake of :mod:`.trial`, and name the cause
+when that handshake fails, which gRPC does not.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import pairwise
 
 from rapid._member.transport.der import Certificate, children, read_certificate, split
+
+Doubt = tuple[str, str]
+"""The field of :class:`rapid.TLS` to blame, and the problem."""
 
 # Algorithms are identified by the contents of their DER-encoded AlgorithmIdentifier, in hex.
 _RSA = "06092a864886f70d0101"
@@ -28,9 +35,9 @@ KEYS = {
 }
 """The names of key types, by the beginning of their identifier."""
 MEMBER_KEYS = ("RSA", "P-256", "P-384")
-"""The key types with which gRPC completes a handshake."""
+"""The key types with which BoringSSL completes a handshake."""
 AUTHORITY_KEYS = (*MEMBER_KEYS, "P-521", "P-224", "Ed25519")
-"""The key types whose signatures gRPC verifies."""
+"""The key types whose signatures BoringSSL verifies."""
 
 _SIGNATURES = (
     *(_RSA + digest for digest in ("05", "0b", "0c", "0d", "0e")),  # SHA-1 and SHA-2
@@ -39,7 +46,7 @@ _SIGNATURES = (
     "06032b6570",  # Ed25519
 )
 _PSS_SALTS = {_SHA2 + "01": 32, _SHA2 + "02": 48, _SHA2 + "03": 64}
-"""gRPC accepts PSS padding only with a salt as long as the digest."""
+"""BoringSSL accepts PSS padding only with a salt as long as the digest."""
 
 _KEY_USAGE, _ALTERNATIVE_NAMES, _NAME_CONSTRAINTS = "551d0f", "551d11", "551d1e"
 _NEVER_CRITICAL = {"551d1f": "CRL distribution points", "2b0601050507300105": "OCSP no check"}
@@ -49,55 +56,42 @@ _DIGITAL_SIGNATURE = b"\x80"
 """The first bit of a key usage."""
 
 
-def find_unsupported(chain: Sequence[bytes], trusted: Container[bytes]) -> tuple[str, str] | None:
-    """Return the field of :class:`rapid.TLS` to blame and the problem, or None when gRPC accepts the chain.
+def list_doubts(chain: Sequence[bytes], trusted: Container[bytes]) -> Iterator[Doubt]:
+    """Yield each reason for which gRPC may reject a chain.
 
     ``chain`` has the certificates in DER, from the member's to the trusted one, as OpenSSL verified them.
     ``trusted`` has those in the file ``ca``.
     """
     fields = {one: "ca" if one in trusted else "certificate" for one in chain} | {chain[0]: "certificate"}
     if (key := _key_type(chain[0])) not in MEMBER_KEYS:
-        return (
-            "certificate",
-            f"has a kind of key that gRPC does not accept ({key}); use one of {', '.join(MEMBER_KEYS)}",
-        )
+        remedy = f"use one of {', '.join(MEMBER_KEYS)}"
+        yield "certificate", f"has a kind of key that gRPC does not accept ({key}); {remedy}"
+    usage = read_certificate(chain[0]).extensions.get(_KEY_USAGE)
+    if usage and usage.content[1:2] < _DIGITAL_SIGNATURE:
+        yield "certificate", "lacks the key usage digitalSignature, which gRPC requires; issue it with that"
     for certificate, issuer in pairwise(chain):
         if (key := _key_type(issuer)) not in AUTHORITY_KEYS:
-            return fields[issuer], (
-                f"has an authority with a kind of key that gRPC does not accept ({key}); use one of"
-                f" {', '.join(AUTHORITY_KEYS)}"
-            )
+            problem = f"has an authority with a kind of key that gRPC does not accept ({key})"
+            yield fields[issuer], f"{problem}; use one of {', '.join(AUTHORITY_KEYS)}"
         if not _is_verifiable(certificate):
-            return fields[certificate], (
-                f"has {'a' if certificate is chain[0] else 'an authority with a'} signature that gRPC cannot"
-                " verify; sign with SHA-256, SHA-384 or SHA-512, and give PSS padding a salt as long as the"
-                " digest"
+            whose = "a" if certificate is chain[0] else "an authority with a"
+            remedy = (
+                "sign with SHA-256, SHA-384 or SHA-512, and give PSS padding a salt as long as the digest"
             )
-    return _find_unsupported_extension(
-        [read_certificate(one) for one in chain], [fields[one] for one in chain]
-    )
-
-
-def _find_unsupported_extension(
-    chain: Sequence[Certificate], fields: Sequence[str]
-) -> tuple[str, str] | None:
-    usage = chain[0].extensions.get(_KEY_USAGE)
-    if usage and chain[0].key.hex()[4:].startswith(_CURVE) and usage.content[1:2] < _DIGITAL_SIGNATURE:
-        return "certificate", "lacks the key usage digitalSignature, which gRPC requires; issue it with that"
+            yield fields[certificate], f"has {whose} signature that gRPC cannot verify; {remedy}"
+        extensions = read_certificate(certificate).extensions
+        for name, title in _NEVER_CRITICAL.items():
+            if name in extensions and extensions[name].is_critical:
+                problem = f"has a critical extension that gRPC rejects ({title}); make it non-critical"
+                yield fields[certificate], problem
     has_address = False
-    for link, field in zip(chain, fields, strict=True):
-        # gRPC does not examine the trusted authority for these
-        for name, title in _NEVER_CRITICAL.items() if link is not chain[-1] else ():
-            if name in link.extensions and link.extensions[name].is_critical:
-                return field, f"has a critical extension that gRPC rejects ({title}); make it non-critical"
+    for link, field in ((read_certificate(one), fields[one]) for one in chain):
         subtrees = (one for kind in children(_content(link, _NAME_CONSTRAINTS)) for one in children(kind))
         if has_address and any(subtree[0] == _IP_ADDRESS for subtree in subtrees):
-            return field, (
-                "has an authority with name constraints on IP addresses, which gRPC cannot verify; use an"
-                " authority without them, or issue the members' certificates for DNS names only"
-            )
+            problem = "has an authority with name constraints on IP addresses, which gRPC cannot verify"
+            remedy = "use an authority without them, or issue the members' certificates for DNS names only"
+            yield field, f"{problem}; {remedy}"
         has_address |= any(tag == _IP_ADDRESS for tag, _ in split(_content(link, _ALTERNATIVE_NAMES)))
-    return None
 
 
 def _content(certificate: Certificate, extension: str) -> bytes:

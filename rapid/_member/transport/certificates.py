@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import ssl
 import time
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from rapid._member.transport.algorithms import find_unsupported
+from rapid._base.log import log
+from rapid._member.transport.algorithms import Doubt, list_doubts
 from rapid._member.transport.bundle import Bundle
 from rapid._member.transport.der import read_certificate
+from rapid._member.transport.trial import ask_grpc
 from rapid.errors import TLSError
 
 Path = str | os.PathLike[str]
@@ -24,6 +27,9 @@ KEY_ERRORS = {
 }
 _WRONG_DATES = {9: "is not yet valid", 10: "has expired"}
 """OpenSSL's codes for a certificate outside its validity."""
+_WRONG_PURPOSE = 26
+_accepted: set[tuple[Doubt, ...]] = {()}
+"""The doubts that need no further handshake of gRPC, so that a renewal does not stall a member."""
 
 
 class Files(Protocol):
@@ -39,14 +45,25 @@ class Files(Protocol):
     def mutual(self) -> bool: ...
 
 
-def names_in(tls: Files, contents: Contents) -> Findings:
+def names_in(tls: Files, contents: Contents, is_reload: bool = False) -> Findings:
     """Return the names and dates of the certificate; raise :class:`TLSError` when a file is not valid.
 
     ``contents`` are the contents of the files. OpenSSL reads the certificate and the key from the files
     again.
     """
     server, client = (_context(tls, contents, server_side=server_side) for server_side in (True, False))
-    return _try_handshake(server, client, tls, Bundle(*contents[:2], time.time()))
+    findings, doubts = _try_handshake(server, client, tls, Bundle(*contents[:2], time.time()))
+    if doubts not in _accepted and (answer := ask_grpc(contents)) is not True:
+        field, problem = doubts[0]
+        problem = f"{os.fspath(getattr(tls, field))} {problem}"
+        if answer is False:
+            raise TLSError(field, problem)
+        problem = f"no handshake could be tried ({answer}); if gRPC has BoringSSL, as on PyPI: {problem}"
+        if is_reload:  # the files in use are the safer choice
+            raise TLSError(field, problem)
+        log.report(logging.WARNING, "gRPC may reject the certificates", reason=problem)
+    _accepted.add(doubts)
+    return findings
 
 
 def _context(tls: Files, contents: Contents, *, server_side: bool) -> ssl.SSLContext:
@@ -104,33 +121,33 @@ def _shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> ssl.SSLObjec
     return dialled
 
 
-def _try_handshake(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files, bundle: Bundle) -> Findings:
-    """Return the names and dates of the certificate, read in a TLS handshake within this process.
+def _try_handshake(
+    server: ssl.SSLContext, client: ssl.SSLContext, tls: Files, bundle: Bundle
+) -> tuple[Findings, tuple[Doubt, ...]]:
+    """Return the names and dates of the certificate, and the doubts about its chain.
 
-    The handshake fails now if peers with the same ``ca`` would reject the certificate later.
+    They come from a handshake within this process, which fails if any peer would reject the certificate.
     """
+    dialled, doubts = None, []
     try:
         dialled = _shake_hands(server, client)
-        # OpenSSL stops at a trusted intermediate authority, but gRPC goes on to its root if ``ca`` has that
+        # OpenSSL stops at a trusted intermediate authority, but BoringSSL goes on to a root in ``ca``
         client.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
-        try:
-            dialled = _shake_hands(server, client)
-        except ssl.SSLCertVerificationError as error:
-            if error.verify_code in _WRONG_DATES:
-                raise
+        dialled = _shake_hands(server, client)
     except ssl.SSLCertVerificationError as error:
         why = error.verify_message
         if error.verify_code in _WRONG_DATES and bundle.blames_authority:
             why = f"an authority's certificate {_WRONG_DATES[error.verify_code]}; renew the authority"
-        raise TLSError(
-            "certificate", f"{os.fspath(tls.certificate)} is not valid under {os.fspath(tls.ca)}: {why}"
-        ) from error
+        elif error.verify_code == _WRONG_PURPOSE:
+            why += f"; allow digitalSignature, serverAuth{' and clientAuth' * tls.mutual} in its key usages"
+        problem = f"is not valid under {os.fspath(tls.ca)}: {why}"
+        if dialled is None:
+            raise TLSError("certificate", f"{os.fspath(tls.certificate)} {problem}") from error
+        if error.verify_code in _WRONG_DATES:
+            doubts.append(("certificate", problem))
     except ssl.SSLError as error:
         raise TLSError("certificate", f"{os.fspath(tls.certificate)}: {error.reason}") from error
     chain = _verified_chain(dialled)
-    if (unsupported := find_unsupported(chain, bundle.trusted)) is not None:
-        field, problem = unsupported
-        raise TLSError(field, f"{os.fspath(getattr(tls, field))} {problem}")
     found: Mapping[str, Any] = dialled.getpeercert() or {}
     names: list[tuple[str, str]] = list(found.get("subjectAltName", ()))
     dns, addresses = ([name for kind, name in names if kind == wanted] for wanted in ("DNS", "IP Address"))
@@ -138,7 +155,7 @@ def _try_handshake(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files, b
     ends = [("certificate", links[0].start, links[0].end)]
     ends += [("certificate", one.start, bundle.find_end(one)) for one in links[1:-1]]
     validity = (*ends, ("ca", links[-1].start, bundle.find_end(links[-1])))
-    return dns, addresses, *validity
+    return (dns, addresses, *validity), (*doubts, *list_doubts(chain, bundle.trusted))
 
 
 def _verified_chain(connection: Any) -> list[bytes]:

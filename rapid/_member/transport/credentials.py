@@ -133,7 +133,7 @@ class Credentials:
             self.rejection = None
             return
         try:
-            found = load(self.tls)
+            found = load(self.tls, is_reload=True)
             self._check(found)
         except TLSError as problem:
             self.rejection = str(problem)

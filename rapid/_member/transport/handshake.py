@@ -44,6 +44,11 @@ def is_closure(details: str) -> bool:
     return any(sign in details.lower() for sign in _CLOSURES)
 
 
+def is_misnamed(details: str) -> bool:
+    """Return whether gRPC says that the peer's certificate lacks the expected name."""
+    return "hostname verification" in details.lower() or "peer name" in details.lower()
+
+
 async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, secret: bool) -> str:
     """Explain a connection that the peer has closed at once, by beginning a handshake on a second one.
 
@@ -105,7 +110,7 @@ def handshake_problem(details: str, *, secure: bool, secret: bool = False) -> st
         if secret:
             return f"{_FAILED}: the secrets differ, or it uses certificate files and no secret"
         return f"{_FAILED}: {_explain_unverified((unverified['why'] or '').strip())}"
-    if "hostname verification" in text or "peer name" in text:
+    if is_misnamed(details):
         return f"{_FAILED}: its certificate does not name it"
     # a handshake also times out with a suspended process
     if "handshake" in text and ("ssl" in text or "tsi_" in text) and not is_closure(details):
