@@ -1,8 +1,15 @@
-"""Finds out whether this member can reach a majority."""
+"""Finds out whether this member can reach a majority of the voters.
+
+A member that is cut off gets no new view, so without this check its application would trust a stale view
+for ever. Probing all voters would cost N² messages. Counting silent subjects would be wrong too: a member
+with ten dead subjects may still be in a healthy majority. So silent subjects only start the check, which
+then asks a random sample of the voters, and waits longer while overload may explain their silence.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from enum import Enum, auto
 from math import inf
 
 from rapid.consensus.quorum import classic_quorum
@@ -16,23 +23,39 @@ from rapid.protocol.recovery.roll_call import RollCall
 
 NUMBER_BITS = 60
 """The size of the random number in probes that look for voters that have ended."""
-PATIENCE = 12
-"""The timeouts for which a quorum may be slow. After that it counts as lost, even if its voters answer."""
+MOST_POSTPONEMENTS = 12
+"""The reviews that may find a quorum merely slow. After that it counts as lost, even if its voters answer."""
 OVERLOADED = 0.25
 """The lag, as a fraction of ``probe_timeout``, at which a member cannot tell silent voters from slow ones."""
 
 
+class State(Enum):
+    """The verdict of a :class:`QuorumCheck`, which lists the transitions."""
+
+    IDLE = auto()
+    """Nothing suggests that the quorum is lost, and no review is scheduled."""
+    CHECKING = auto()
+    """The quorum counts as present. A review after each ``quorum_timeout`` may find it lost."""
+    LOST = auto()
+    """The quorum is lost. Reviews go on, unless only a decision or a new cluster can restore it."""
+    AWAITING_MAJORITY = auto()
+    """The quorum counts as lost since a restart. A sample of the voters is probed at ``_probe_at``."""
+
+
 class QuorumCheck:
-    """Exchanges state with random voters, and sets ``lost`` by their answers.
+    """Exchanges state with random voters, and judges the quorum by their answers.
 
-    The check starts with the first classic round, or when most of this member's subjects are silent. The
-    quorum is lost when fewer than a third of the sampled voters answer within ``quorum_timeout``, or when
-    this member's proposal is not decided in that time and no majority answers probes. An overloaded member
-    waits longer. The quorum is restored when a majority of all voters answers or, if there is a proposal, by
-    a decision. Each ``_..._at`` time is infinite while its timer is off.
+    - IDLE to CHECKING: this member proposes a cut, or has a reason to :meth:`doubt` the quorum.
+    - CHECKING to IDLE: the voters answer a non-voter, whose doubt has ended. A voter checks until the next
+      view, which replaces this object.
+    - CHECKING to LOST: fewer than a third of the sampled voters answer, or the proposal is not decided in
+      time and no majority answers probes. An overloaded member postpones that verdict.
+    - IDLE or CHECKING to LOST: half of the voters are :meth:`unreachable`, or have ended.
+    - LOST to CHECKING or IDLE: a majority of all voters answers, and this member has no proposal; or a
+      non-voter gets a lease.
+    - Any state to AWAITING_MAJORITY: :meth:`await_majority`. The first majority of answers ends that state.
 
-    After :meth:`await_majority` the quorum is lost from the beginning. Many voters are then probed at once,
-    and it is restored as soon as a majority answers.
+    Each ``_..._at`` time is infinite while its timer is off.
     """
 
     def __init__(self, context: Context, configuration: Configuration) -> None:
@@ -46,15 +69,15 @@ class QuorumCheck:
         self._doubters: set[Endpoint] = set()
         """The peers whose last answer said that they have no quorum."""
         self._was_leased = False
-        """Whether a majority has granted this voter a lease since the last look."""
+        """Whether a majority has granted this voter a lease since the last review."""
         self._proposed_at = inf
         self._configuration, self._context = configuration, context
         self._proposal: Cut | None = None
         self._answered: set[Endpoint] = set()
-        """The voters that have answered a probe since the proposal, or the last look after it."""
+        """The voters that have answered a probe since the proposal, or the last review after it."""
         self._postponed = 0
-        """The looks at which a slow quorum was given more time."""
-        self._look_at = inf
+        """The reviews at which a slow quorum was given more time."""
+        self._review_at = inf
         self._probe_at = inf
         """When to probe the next sample of voters, after :meth:`await_majority`."""
         self._roll = RollCall(configuration)
@@ -66,16 +89,21 @@ class QuorumCheck:
         """When to probe more voters that may have ended."""
         self.silent: dict[Endpoint, float] = {}
         """The voters that were asked and have not answered since, with the time of the first question."""
-        self.lost = False
+        self.state = State.IDLE
         self.cluster_ended = False
         """Whether so many voters have ended that this configuration can never have a quorum again."""
         self.due = inf
         """When to call :meth:`update_verdict` and the methods that choose voters."""
 
     @property
+    def lost(self) -> bool:
+        """Whether the quorum counts as lost."""
+        return self.state is State.LOST or self.state is State.AWAITING_MAJORITY
+
+    @property
     def awaits_majority(self) -> bool:
         """Whether no majority has answered since :meth:`await_majority`."""
-        return self._probe_at < inf
+        return self.state is State.AWAITING_MAJORITY
 
     @property
     def number(self) -> int:
@@ -93,8 +121,7 @@ class QuorumCheck:
             return
         if number and number == self._number:
             self._roll.replaced.add(peer)
-            self.cluster_ended = self._roll.has_ended
-            self.lost |= self.cluster_ended
+            self._follow_roll_call()
             self._search_at = min(self._search_at, now + self._probe_timeout)
         else:
             self._suspects[peer] = None
@@ -104,8 +131,12 @@ class QuorumCheck:
     def on_ended(self, node_ids: Container[NodeId]) -> None:
         """Handle the proof that these processes have ended for good."""
         self._roll.record_ended(node_ids)
+        self._follow_roll_call()
+
+    def _follow_roll_call(self) -> None:
         self.cluster_ended = self._roll.has_ended
-        self.lost |= self.cluster_ended
+        if self.cluster_ended and not self.lost:
+            self.state = State.LOST
 
     def choose_failing(self, detector: CutDetector, now: float) -> Sequence[Endpoint]:
         """Draw some of the voters that seem to have failed, to find out whether they have ended."""
@@ -119,15 +150,15 @@ class QuorumCheck:
     def await_majority(self, now: float) -> None:
         """Consider the quorum lost until a majority answers, unless this member is the only voter."""
         if not self._sync.is_alone:
-            self.lost = True
+            self.state = State.AWAITING_MAJORITY
             self._probe_at = now
-            self._look_at = now + self._timeout
+            self._review_at = now + self._timeout
             self._reschedule()
 
     def on_proposed(self, now: float, cut: Cut | None = None) -> None:
         """Start the timeout within which this member's proposal must be decided."""
         self._proposed_at, self._proposal = now, cut
-        self._look_at = min(self._look_at, now + self._timeout)
+        self._set_review(min(self._review_at, now + self._timeout), lost=self.lost)
         self._reschedule()
 
     def doubt(self, now: float) -> None:
@@ -136,8 +167,8 @@ class QuorumCheck:
         if self.awaits_majority:
             self._sync.begin(now)
             self._reschedule()
-        elif self._look_at == inf:
-            self._look_at = now + self._timeout
+        elif self._review_at == inf:
+            self._set_review(now + self._timeout, lost=self.lost)
             self._sync.forget()
             self._sync.begin(now)
             self._reschedule()
@@ -159,22 +190,20 @@ class QuorumCheck:
         """Mark the quorum as lost if the voters other than these unreachable members are no majority."""
         if self.lost or self._sync.is_majority_without(endpoints):
             return
-        self.lost = True
-        self._look_at = min(self._look_at, now + self._timeout)
+        self._set_review(min(self._review_at, now + self._timeout), lost=True)
         self._sync.forget()
         self._sync.begin(now)
         self._reschedule()
 
     def confirm(self, now: float) -> None:
         """A majority has answered another member on behalf of this one, so the next timeout starts now."""
-        if self._look_at < inf and not (self.awaits_majority or self.cluster_ended):
-            self.lost = False
-            self._look_at = self._continue_check(now)
+        if self._review_at < inf and not (self.awaits_majority or self.cluster_ended):
+            self._set_review(self._continue_check(now), lost=False)
             self._reschedule()
 
     def on_leased(self) -> None:
         """Count a voter's lease as an answer. After a repair, its old reports may keep it from asking."""
-        self._was_leased = self._look_at < inf
+        self._was_leased = self._review_at < inf
 
     def classic_round(self, now: float) -> None:
         """Start the random sync, because a classic round suggests that members lack gossip entries."""
@@ -221,37 +250,50 @@ class QuorumCheck:
         return sample
 
     def update_verdict(self, now: float) -> None:
-        """Update ``lost``, if it is time to."""
-        if now >= self._look_at:
-            self._look_at, self._was_leased = self._update(now), False
-            self._reschedule()
-
-    def _update(self, now: float) -> float:
-        """Update ``lost``, and return when to do so again."""
-        if self.awaits_majority:
-            self._sync.forget()  # draw a fresh sample next time
-            return now + self._timeout
+        """Review the answers of the voters, if it is time to."""
+        if now < self._review_at:
+            return
         expires = self._proposed_at + self._timeout
-        if not self.lost and self._postponed < PATIENCE and self._is_slow(now, expires):
+        if self.state is State.AWAITING_MAJORITY:
+            self._sync.forget()  # draw a fresh sample next time
+            self._review_at = now + self._timeout
+        elif (
+            self.state is State.CHECKING
+            and self._postponed < MOST_POSTPONEMENTS
+            and self._is_slow(now, expires)
+        ):
             self._postponed += 1
             self._answered.clear()
-            return now + self._timeout
-        if now >= expires:
-            self.lost = True
-            return inf  # only the decision restores it
-        if not self.lost:
-            self.lost = self._sync.silence and not self._was_leased
-            self._sync.forget()
-        elif self._proposed_at == inf and (majority := self._sync.majority) is not None:
-            self.lost = not majority
-            self._sync.forget()
-            if majority:
-                self._sync.restart(now)
-        if self.lost:
+            self._review_at = now + self._timeout
+        elif now >= expires:
+            self._set_review(inf, lost=True)  # only the decision restores it
+        elif self._judge_sample(now):
             self._sync.begin(now)
-        elif not self._votes:
-            return self._continue_check(now)
-        return min(expires, now + self._timeout)
+            self._set_review(min(expires, now + self._timeout), lost=True)
+        else:
+            at = min(expires, now + self._timeout) if self._votes else self._continue_check(now)
+            self._set_review(at, lost=False)
+        self._was_leased = False
+        self._reschedule()
+
+    def _judge_sample(self, now: float) -> bool:
+        """Return whether the answers since the last review mean that the quorum is lost."""
+        if self.state is State.CHECKING:
+            is_lost = self._sync.silence and not self._was_leased
+            self._sync.forget()
+            return is_lost
+        if self._proposed_at < inf or (majority := self._sync.majority) is None:
+            return True
+        self._sync.forget()
+        if majority:
+            self._sync.restart(now)
+        return not majority
+
+    def _set_review(self, at: float, *, lost: bool) -> None:
+        """Schedule the next review, and enter the matching state. Only a majority ends AWAITING_MAJORITY."""
+        self._review_at = at
+        if self.state is not State.AWAITING_MAJORITY:
+            self.state = State.LOST if lost else State.CHECKING if at < inf else State.IDLE
 
     def is_overloaded(self, now: float) -> bool:
         """Return whether this member cannot tell silent voters from slow ones."""
@@ -275,7 +317,7 @@ class QuorumCheck:
         return len(staying - self._answered) <= 1 < len(self._answered)
 
     def _continue_check(self, now: float) -> float:
-        """Return when to look again, now that the voters answer. The check ends when its cause has.
+        """Return the time of the next review, now that the voters answer. The check ends when its cause has.
 
         By then the voters have had a whole timeout to get this member's reports.
         """
@@ -286,14 +328,14 @@ class QuorumCheck:
 
     def _reached_majority(self, now: float) -> None:
         """Mark the quorum as restored, and restart the timeouts of checks that began meanwhile."""
-        self.lost = False
-        self._probe_at = self._look_at = inf
+        self.state = State.IDLE
+        self._probe_at = self._review_at = inf
         self._sync.forget()
         if self._proposed_at < inf:
             self._proposed_at = now  # no decision was possible until now
         if min(self._proposed_at, self._sync.due) < inf:
-            self._look_at = now + self._timeout
+            self._set_review(now + self._timeout, lost=False)
         self._reschedule()
 
     def _reschedule(self) -> None:
-        self.due = min(self._sync.due, self._look_at, self._probe_at, self._search_at)
+        self.due = min(self._sync.due, self._review_at, self._probe_at, self._search_at)

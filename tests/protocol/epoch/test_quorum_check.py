@@ -12,7 +12,7 @@ from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint, Member, NodeId
-from rapid.protocol.epoch.quorum_check import PATIENCE, QuorumCheck
+from rapid.protocol.epoch.quorum_check import MOST_POSTPONEMENTS, QuorumCheck
 from rapid.settings import Settings
 from tests.detection.monitor_harness import queue_up
 from tests.protocol.builders import configuration, new_context
@@ -394,7 +394,7 @@ def test_a_voter_without_a_quorum_asks_less_often() -> None:
 
 def timeouts_until_lost(checked, cut, answering):
     checked.check.on_proposed(0.0, cut)
-    for timeouts in range(1, 2 * PATIENCE):
+    for timeouts in range(1, 2 * MOST_POSTPONEMENTS):
         for voter in answering:
             checked.check.on_answered(voter)
         checked.run(timeouts * TIMEOUT)
@@ -403,7 +403,7 @@ def timeouts_until_lost(checked, cut, answering):
     return timeouts
 
 
-@pytest.mark.parametrize(("answering", "timeouts"), [(1, 1), (2, PATIENCE + 1)])
+@pytest.mark.parametrize(("answering", "timeouts"), [(1, 1), (2, MOST_POSTPONEMENTS + 1)])
 def test_an_undecided_proposal_is_no_lost_quorum_while_a_majority_answers(answering, timeouts) -> None:
     checked = Checked(5)
     assert timeouts_until_lost(checked, Cut.of(), checked.others[:answering]) == timeouts
@@ -435,9 +435,9 @@ def test_an_overloaded_member_waits_longer_for_silent_voters(lag, lost) -> None:
     checked = Checked(5, votes=False)
     checked.delays.lag = lambda now: lag
     checked.check.doubt(0.0)
-    checked.run(PATIENCE * TIMEOUT)
+    checked.run(MOST_POSTPONEMENTS * TIMEOUT)
     assert checked.check.lost is lost
-    checked.run((PATIENCE + 1) * TIMEOUT)
+    checked.run((MOST_POSTPONEMENTS + 1) * TIMEOUT)
     assert checked.check.lost
 
 
