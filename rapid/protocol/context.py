@@ -87,6 +87,18 @@ class Identity:
         with suppress(MetadataError):  # without the mark the cluster only stays at the older level
             self.wanted = marks.add_level(self.wanted, self._options.level)
 
+    def start_with(self, metadata: Mapping[str, str]) -> None:
+        """Replace the metadata of the options, before the process has started."""
+        self.member = self.arguments = self.preferred = replace(self.member, metadata=metadata)
+
+    def become(self, member: Member) -> None:
+        """Continue as this member, which a view holds or an attempt to join has announced."""
+        self.member = member
+
+    def want(self, update: Member | None) -> None:
+        """Set the update to request, under the present node id; None requests none."""
+        self.wanted = update and replace(update, node_id=self.member.node_id)
+
     def renew(self) -> None:
         """Take a new node id, and the preferred metadata and vote: the others then see a new process."""
         self.member = replace(self.preferred, node_id=self.draw_node_id())
@@ -108,7 +120,12 @@ class Identity:
 
 
 class Context:
-    """The context of one node. Its parts read it; only transitions change ``configuration``."""
+    """The data that all parts of one node read.
+
+    Few parts write it. :class:`Identity` changes through its methods, and ``configuration`` through
+    :meth:`install`. ``Node`` sets the time and the seeds, ``transitions.py`` sets the fields of the epoch,
+    and ``Membership`` sets ``quorum_lost``. The last two also set ``has_left``.
+    """
 
     def __init__(self, me: Endpoint, rng: Random, options: NodeOptions) -> None:
         settings = options.settings

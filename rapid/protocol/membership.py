@@ -257,7 +257,7 @@ class Membership:
         if self.update is not None or self.seat is not None:
             return
         if context.identity.wanted is not None and context.identity.wanted == context.member:
-            context.identity.wanted = None
+            context.identity.want(None)
         if context.identity.wanted is not None or (context.lease.used and self.leasing.needs_new_view):
             self.update = UpdateProcedure(context, context.identity.wanted or context.member, now)
             self.ask_update(now)
@@ -290,11 +290,11 @@ class Membership:
         if (known := mine.member(context.me)) is None:
             context.lease.end()  # a seat only grants leases
         else:
-            context.identity.member = known  # the view may have changed its vote or its metadata
+            context.identity.become(known)  # the view may have changed its vote or its metadata
         if context.identity.wanted is not None:
-            context.identity.wanted = replace(context.identity.wanted, node_id=context.node_id)
+            context.identity.want(context.identity.wanted)  # the node id may be new
             if context.identity.wanted == replace(context.member, votes=False) and self._needs_my_vote(cut):
-                context.identity.wanted = None
+                context.identity.want(None)
         if self.leave is not None:
             self.announce_leave(now)
         if self.move is not None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import replace
 from math import inf
 from random import Random
 
@@ -169,8 +168,7 @@ class Node:
     def start_with(self, metadata: Mapping[str, str]) -> None:
         """Have a new node begin with these metadata instead of those of its options."""
         assert self.is_new, "any other node needs an update"
-        me = self._context.identity
-        me.member = me.arguments = me.preferred = replace(me.member, metadata=metadata)
+        self._context.identity.start_with(metadata)
 
     def start(self, now: float) -> None:
         """Found a cluster of one."""

@@ -89,7 +89,7 @@ class Parts:
         """Begin an attempt to join through these seeds; see :class:`JoinAttempt`."""
         context, mine = self.context, self.context.configuration
         if context.identity.wanted is not None:
-            context.identity.member = replace(context.identity.wanted, node_id=context.node_id)
+            context.identity.become(replace(context.identity.wanted, node_id=context.node_id))
         # members of clusters that this process was in may admit it, although no seed names them
         known = (*context.lineage.ids, mine.cluster_id) if mine is not None else ()
         founds = self.cluster_id is None and not context.remembers

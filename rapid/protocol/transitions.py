@@ -55,7 +55,7 @@ def start_join(parts: Parts, seeds: Sequence[Endpoint], now: float) -> None:
 
 def follow_attempt(parts: Parts, attempt: JoinAttempt, outcome: Outcome | None, now: float) -> None:
     """Handle the outcome of an input to the attempt of a process outside a cluster."""
-    parts.context.identity.member = attempt.member
+    parts.context.identity.become(attempt.member)
     parts.join_handler.bulk.follow(attempt, now)
     match outcome:
         case FoundCluster(rule):
@@ -374,8 +374,8 @@ def complete_move(parts: Parts, state: Membership, now: float) -> None:
     parts.rivals.back_off(old.cluster_id, now)
     parts.catch_up.moves(old.cluster_id)
     stop(parts, now)
-    context.identity.member = move.member
-    context.identity.wanted = context.identity.preferred  # it may have changed since the request to join
+    context.identity.become(move.member)
+    context.identity.want(context.identity.preferred)  # it may have changed since the request to join
     theirs = move.target._replace(size=move.arrival.configuration.size)
     parts.rivals.report(move.contact, theirs, now, merging=True)
     if context.lineage.succeeds(theirs.cluster_id) is not None:
@@ -413,7 +413,7 @@ def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) ->
     parts.rivals.back_off(context.configuration.cluster_id, now)
     stop(parts, now)
     context.identity.renew()
-    context.identity.wanted = None  # it may have asked to stop voting, but the only member has to vote
+    context.identity.want(None)  # it may have asked to stop voting, but the only member has to vote
     found(parts, rule, now)
 
 
