@@ -98,7 +98,7 @@ class MemberRun:
         """Seconds that :meth:`retire` may take."""
         self.leave_problem: str | None = None
         """What to report if this member ends while it is in the view; None unless it should have left."""
-        self._durable = options.state is not None
+        self._durable = options.durable
         self._translator = ChangeTranslator()
         self._lifecycle = Lifecycle(options.witness_wait)
         self._failed = False
@@ -112,7 +112,6 @@ class MemberRun:
         """The updates that callers wait for, in order."""
         self._bound: Future[Endpoint] | None = None
         self._node: Node | None = None
-        self._is_durable = options.durable
 
         default = WindowedDetector(options.settings.detector_window, options.settings.detector_failures)
         failure_detector = options.failure_detector and contained(
@@ -135,18 +134,26 @@ class MemberRun:
         self.environment = self._driver.environment
         self.call, self.call_later = self._driver.call, self._driver.call_later
         self.use_lease, self.release = self._driver.use_lease, self._driver.release
+        self.share_deadline, self.has_stopped_work = (
+            self._driver.share_deadline,
+            self._driver.has_stopped_work,
+        )
         self.lease = LeaseClient(self, feed, options.settings, idle=options.metadata.items() >= IDLE.items())
         self.lease.age.is_announced = options.announce_age
-        self.lease.share_deadline = self._driver.share_deadline
-        self.lease.has_stopped_work = self._driver.has_stopped_work
         self._watchdog = Watchdog(feed, options, self._driver, self.lease, self._lifecycle)
-        self.lease.explain_lapse = self._watchdog.explain_lapse
-        self.lease.guard_renewals = self._driver.stalls.guard_renewals
         self._calls: Calls | None = None
         self._calls_lock = Lock()
         self._relays = False
         self._checker: SelfChecker | None = None
         self.farewells = Farewells(self.call)
+
+    def guard_renewals(self) -> None:
+        """Keep the calling event loop from starving the library's thread until the lease ends."""
+        self._driver.stalls.guard_renewals(self.lease)
+
+    def explain_lapse(self) -> str:
+        """Return the likely reason why the lease was not renewed, with the remedy."""
+        return self._watchdog.explain_lapse()
 
     def bind(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
         """Begin to listen. The future fails with :class:`BindError` or :class:`TLSError`."""
@@ -400,7 +407,7 @@ class MemberRun:
                 if node.node_id.level < PROTOCOL_LEVEL and LEVEL_KEY in own:
                     marked[LEVEL_KEY] = own[LEVEL_KEY]  # the node insists on it
                 metadata = checked_metadata(marked)
-                if self._is_durable:
+                if self._durable:
                     metadata = state_level(metadata)
             except MetadataError as error:  # the marks do not fit
                 self._updates.remove(update)

@@ -68,6 +68,9 @@ class Driver:
         self.count = self.counts.append
         self.calls = Mock()
         self.environment = MACHINE
+        self.share_deadline = self.guard_renewals = lambda: None
+        self.has_stopped_work = lambda node_id: False
+        self.explain_lapse = lambda: "no renewal came in time"
 
     def call(self, function: Callable[[], object]) -> None:
         function()

@@ -77,14 +77,12 @@ class LeaseClient:
         """Whether the lease is meant to end, because the process does so without a hand-off."""
         self.inherited: Version = ("", 0)
         """The last version in which an ended block, or an earlier process with this state file, had items."""
-        self.share_deadline: Callable[[], None] = lambda: None
+        self.share_deadline: Callable[[], None] = member.share_deadline
         """Records that another process may work until the lease ends, even after this one has died."""
-        self.has_stopped_work: Callable[[NodeId], bool] = lambda node_id: False
+        self.has_stopped_work: Callable[[NodeId], bool] = member.has_stopped_work
         """Returns whether a member has provably ended with all its work. Only on the library's thread."""
-        self.explain_lapse: Callable[[], str] = lambda: "no renewal came in time"
+        self.explain_lapse: Callable[[], str] = member.explain_lapse
         """Returns the likely reason why the lease was not renewed, with the remedy."""
-        self.guard_renewals: Callable[[LeaseClient], None] = lambda client: None
-        """Keeps the calling event loop from starving the library's thread until the lease ends."""
         self._lock = Lock()
         self._member = member
         self._feed = feed
@@ -184,7 +182,7 @@ class LeaseClient:
     def acquire(self, holder: object) -> None:
         """Keep the lease renewed for a holder. A registered block gets each renewal."""
         self._member.call(lambda: self._acquire(holder))
-        self.guard_renewals(self)
+        self._member.guard_renewals()
 
     def release(self, holder: object, cluster_id: str, version: int) -> None:
         """Confirm that the holder's work that this version takes away has stopped."""
