@@ -15,8 +15,8 @@ from rapid.detection.subject_reports import (
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import (
-    LEVEL_0_2,
-    LEVEL_0_3,
+    LEVEL_EMPTY_UPDATES,
+    LEVEL_SEAT_RELEASE,
     Endpoint,
 )
 
@@ -42,7 +42,9 @@ def find_problem(
     if up and same:
         return "joiner_is_member"
     releases = (
-        alert.status is LEAVING and configuration.level >= LEVEL_0_3 and configuration.has_seat(subject)
+        alert.status is LEAVING
+        and configuration.level >= LEVEL_SEAT_RELEASE
+        and configuration.has_seat(subject)
     )
     if not (up or same or releases):
         return "about_non_member"
@@ -53,7 +55,7 @@ def find_problem(
         return "revision_mismatch"
     elif alert.revision and alert.status not in (Status.DOWN, WITHDRAWN):
         return "not_withdrawable"
-    if alert.status is UPDATED and subject == member and configuration.level < LEVEL_0_2:
+    if alert.status is UPDATED and subject == member and configuration.level < LEVEL_EMPTY_UPDATES:
         return "update_without_change"
     adds = up or alert.status is UPDATED
     if adds and reports is None and memory_size.of_joiner(subject) > room:

@@ -15,9 +15,9 @@ from rapid.overlay.amendments import with_quorum, with_voter
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal, described
 from rapid.overlay.member import (
-    LEVEL_0_1,
-    LEVEL_0_2,
-    LEVEL_0_3,
+    LEVEL_AGREED_VALUES,
+    LEVEL_NON_VOTERS,
+    LEVEL_PACKED_OFFERS,
     Endpoint,
     Member,
     level_of,
@@ -99,10 +99,10 @@ def build_cut(
         yield 2 * len(portion)
     if not all(member.votes for member in (*joined.values(), *updated.values())):
         # an older joiner would count the votes of non-voters; leave it out, and its retry is refused
-        joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_0_1}
+        joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_NON_VOTERS}
     if writes or configuration.values:
-        joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_0_2}
-    older = [at for at, one in joined.items() if level_of(one) < LEVEL_0_3]
+        joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_AGREED_VALUES}
+    older = [at for at, one in joined.items() if level_of(one) < LEVEL_PACKED_OFFERS]
     if older and (configuration.has_packed_offers or have_packed_offers(updated.values())):
         for at in older:  # it could not read the view
             del joined[at]

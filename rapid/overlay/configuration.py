@@ -14,9 +14,12 @@ from rapid.errors import ConfigurationError
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues, Value
 from rapid.overlay.cut import Cut, Removal, described
 from rapid.overlay.member import (
-    LEVEL_0_2,
-    LEVEL_0_3,
+    LEVEL_AGREED_VALUES,
+    LEVEL_DELETIONS,
+    LEVEL_DURABLE_IDS,
     LEVEL_KEY,
+    LEVEL_SEAT_RELEASE,
+    LEVEL_SEATS,
     ClusterId,
     Endpoint,
     Identifier,
@@ -65,7 +68,7 @@ class Configuration:
 
     ``seats`` are voters with state files that have failed, the latest first. They are in no view and on no
     ring, but still vote: so any two of three such voters are a quorum, in whatever order they were stopped.
-    From ``LEVEL_0_3`` on, a cut releases a seat by removing it as if it had left.
+    From ``LEVEL_SEAT_RELEASE`` on, a cut releases a seat by removing it as if it had left.
     """
 
     def __init__(
@@ -180,20 +183,22 @@ class Configuration:
 
     @cached_property
     def has_packed_offers(self) -> bool:
-        """Whether a member exceeds the metadata that members below ``LEVEL_0_3`` accept."""
+        """Whether a member exceeds the metadata that members below ``LEVEL_PACKED_OFFERS`` accept."""
         return any(self.summarise_metadata(have_packed_offers))
 
     def write_problem(self, write: Value) -> str | None:
         """Return why this configuration cannot take a write, or None when it can."""
-        if self.level < LEVEL_0_2:
+        if self.level < LEVEL_AGREED_VALUES:
             return f"some members speak level {self.level} of the protocol, which has no agreed values"
         if write.deletes and not self._deletes_values:
-            return f"some members speak a level below {LEVEL_0_3} of the protocol, which deletes no values"
+            return (
+                f"some members speak a level below {LEVEL_DELETIONS} of the protocol, which deletes no values"
+            )
         return self.values.problem(write)
 
     @property
     def _deletes_values(self) -> bool:
-        return min((self.level, *map(level_of, self.seats))) >= LEVEL_0_3
+        return min((self.level, *map(level_of, self.seats))) >= LEVEL_DELETIONS
 
     # -- the voters: those members that agree on the next configuration
 
@@ -381,7 +386,7 @@ class Configuration:
         """Return the reason why this cut cannot be applied, or None."""
         gone = set()
         for removal in cut.removed:
-            may_be_seat = removal.left and self.level >= LEVEL_0_3
+            may_be_seat = removal.left and self.level >= LEVEL_SEAT_RELEASE
             member = (self.participant if may_be_seat else self.member)(removal.endpoint)
             if member is None or member.node_id != removal.node_id or removal.endpoint in gone:
                 return f"{removal.endpoint} is not a member with node id {removal.node_id}"
@@ -403,7 +408,9 @@ class Configuration:
         if not (self.values or cut.writes):
             return None
         # a member of an older version would ignore the values, and compute another digest
-        if self.level < LEVEL_0_2 or any(level_of(member) < LEVEL_0_2 for member in cut.joined):
+        if self.level < LEVEL_AGREED_VALUES or any(
+            level_of(member) < LEVEL_AGREED_VALUES for member in cut.joined
+        ):
             return "a member's release does not support agreed values"
         if not self._deletes_values and any(write.deletes for write in cut.writes):
             return "a member's release cannot delete agreed values"
@@ -434,7 +441,7 @@ class Configuration:
     def seats_after(self, cut: Cut) -> tuple[Member, ...]:
         """Return the seats after a cut. A joining voter, or any process at its address, takes a seat over."""
         free = SEATED_VOTERS - self.voting_members_after(cut)
-        if free <= 0 or min((self.level, *map(level_of, (*cut.joined, *cut.updated)))) < LEVEL_0_2:
+        if free <= 0 or min((self.level, *map(level_of, (*cut.joined, *cut.updated)))) < LEVEL_SEATS:
             return ()
         failed = (self.member(removal.endpoint) for removal in cut.removed if not removal.left)
         new = [_as_seat(one) for one in failed if one is not None and one.votes and is_durable(one)]
@@ -490,7 +497,7 @@ class Configuration:
 
 def _as_seat(voter: Member) -> Member:
     """Return a voter as its seat keeps it: with its level, and without other metadata."""
-    stated = {LEVEL_KEY: str(level_of(voter))} if voter.node_id.level < LEVEL_0_2 else {}
+    stated = {LEVEL_KEY: str(level_of(voter))} if voter.node_id.level < LEVEL_DURABLE_IDS else {}
     return Member(voter.endpoint, voter.node_id, stated)
 
 

@@ -16,7 +16,7 @@ from rapid.errors import EndpointError, MetadataError, SettingsError
 METADATA_LIMIT = 16 * 1024
 PACKED_OFFERS = "rapid.work.packed"
 """The metadata key of offers that do not fit beside the rest. They have a limit of their own, and need
-``LEVEL_0_3``."""
+``LEVEL_PACKED_OFFERS``."""
 PACKED_LIMIT = 32 * 1024
 """With ``METADATA_LIMIT`` it leaves a member small enough for one frame."""
 HOST_LIMIT = 255
@@ -119,20 +119,17 @@ def _is_ipv6(host: str) -> bool:
 
 PROTOCOL_LEVEL = 8
 """The level of the protocol that this version speaks."""
-LEVEL_0_1 = 2
-"""The level of version 0.1: members that do not vote, updates and leases."""
-LEVEL_0_2 = 3
-"""The level of version 0.2: offers, agreed values, seats, sponsors, and the tree for alerts and votes."""
-LEVEL_0_3 = 4
-"""The level of version 0.3; docs/internals/design.md lists its features."""
-LEVEL_0_4 = 5
-"""The level of version 0.4: a member holds locks only while the views show its offer."""
-LEVEL_0_5 = 6
-"""The level of version 0.5; docs/internals/design.md lists its features."""
-LEVEL_0_6 = 7
-"""The level of version 0.6; docs/internals/design.md lists its features."""
-LEVEL_0_7 = 8
-"""The level of version 0.7; docs/internals/design.md lists its features."""
+LEVEL_0_1, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, LEVEL_0_6, LEVEL_0_7 = range(2, 9)
+"""The level of each release. Checks use the name of their feature; docs/internals/design.md explains those."""
+LEVEL_NON_VOTERS = LEVEL_UPDATES = LEVEL_0_1
+LEVEL_OFFERS = LEVEL_AGREED_VALUES = LEVEL_SEATS = LEVEL_SPONSORS = LEVEL_CONVERGECAST = LEVEL_0_2
+LEVEL_EMPTY_UPDATES = LEVEL_LEASE_RELAYS = LEVEL_DECISION_RELAYS = LEVEL_DURABLE_IDS = LEVEL_0_2
+LEVEL_OBJECTIONS = LEVEL_SEAT_RELEASE = LEVEL_HURRIED_CUTS = LEVEL_PACKED_OFFERS = LEVEL_0_3
+LEVEL_DELETIONS = LEVEL_VERSIONED_LEAVES = LEVEL_FORWARDED_STREAMS = LEVEL_0_3
+LEVEL_LOCK_OFFERS = LEVEL_0_4
+LEVEL_CHECK_FLAGS = LEVEL_SICK_BACKENDS = LEVEL_STARVATION = LEVEL_0_5
+LEVEL_GATHERING = LEVEL_0_6
+LEVEL_ANNOUNCED_CROWDS = LEVEL_0_7
 SENDER_KEY = "rapid.sender"
 """In the metadata of a process that rings and leaders skip: it has joined only to send an adapter's messages,
 or it is sick. Version 0.4 knows this key, and so derives the same owners from a view with sick members."""
@@ -192,7 +189,7 @@ class NodeId(Identifier):
     def draw(cls, rng: Random, level: int = PROTOCOL_LEVEL, *, durable: bool = False) -> NodeId:
         """Draw the id of a new process that speaks this level. A ``durable`` one has a state file."""
         drawn = bytearray(rng.randbytes(cls.SIZE))
-        if level >= LEVEL_0_2:
+        if level >= LEVEL_DURABLE_IDS:
             drawn[_DURABLE_AT] = drawn[_DURABLE_AT] & ~1 | durable
         if level > 1:
             drawn[-len(_LEVEL_MARK) - 1 :] = _LEVEL_MARK + bytes([level])
@@ -299,14 +296,14 @@ def is_known_to_speak(member: Member, level: int) -> bool:
 
 def is_durable(member: Member) -> bool:
     """Return whether a member is known to have a state file."""
-    if member.node_id.level < LEVEL_0_2:
+    if member.node_id.level < LEVEL_DURABLE_IDS:
         return LEVEL_KEY in member.metadata
     return bool(member.node_id[_DURABLE_AT] & 1)
 
 
 def may_resume(member: Member) -> bool:
     """Return whether a member may have a state file. Older node ids do not tell."""
-    return is_durable(member) or member.node_id.level < LEVEL_0_2
+    return is_durable(member) or member.node_id.level < LEVEL_DURABLE_IDS
 
 
 def checked_cluster_name(name: str) -> str:

@@ -13,9 +13,11 @@ from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import (
-    LEVEL_0_1,
-    LEVEL_0_2,
-    LEVEL_0_3,
+    LEVEL_EMPTY_UPDATES,
+    LEVEL_PACKED_OFFERS,
+    LEVEL_SEAT_RELEASE,
+    LEVEL_UPDATES,
+    LEVEL_VERSIONED_LEAVES,
     PACKED_OFFERS,
     ClusterId,
     Endpoint,
@@ -240,7 +242,7 @@ class Membership:
         if now < (until := self._context.lease.until):
             self.announce_leave_at = until  # the application may still do exclusive work
             return
-        if self.configuration.level < LEVEL_0_3:
+        if self.configuration.level < LEVEL_VERSIONED_LEAVES:
             # older members would accept this request in any later version, when a successor may hold a lease
             self._context.has_left = True
         self.leave.announce(self.configuration, self._context.node_id)
@@ -271,7 +273,7 @@ class Membership:
         """Report these seats as leaving, in each epoch until they are gone or their voters have returned."""
         mine = self.configuration
         self._released = [seat for seat in (*self._released, *seats) if mine.has_seat(seat)]
-        if mine.level >= LEVEL_0_3 and self.epoch.votes:
+        if mine.level >= LEVEL_SEAT_RELEASE and self.epoch.votes:
             for seat in self._released:
                 self.epoch.alert(seat, Status.LEAVING, (1 << mine.k) - 1, now)
 
@@ -413,10 +415,10 @@ class Membership:
             self._context.stats["late_update_requests"] += 1  # it asks again in each epoch
         elif wanted.endpoint != request.sender or not mine.includes(wanted):
             self._context.outbox.reject("update_of_other_process", request.sender)
-        elif mine.level < (LEVEL_0_3 if PACKED_OFFERS in wanted.metadata else LEVEL_0_1):
+        elif mine.level < (LEVEL_PACKED_OFFERS if PACKED_OFFERS in wanted.metadata else LEVEL_UPDATES):
             self._context.stats["late_update_requests"] += 1  # a member of an older version has joined
         elif (rings := self.rings_of_wish(wanted.endpoint)) and (
-            wanted != mine.member(wanted.endpoint) or mine.level >= LEVEL_0_2
+            wanted != mine.member(wanted.endpoint) or mine.level >= LEVEL_EMPTY_UPDATES
         ):
             self.epoch.alert(wanted, Status.UPDATED, rings, now)
 

@@ -13,8 +13,8 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import (
-    LEVEL_0_1,
-    LEVEL_0_3,
+    LEVEL_SEAT_RELEASE,
+    LEVEL_UPDATES,
     ClusterId,
     Endpoint,
     Member,
@@ -319,7 +319,7 @@ class Node:
     def update_refusal(self, votes: bool | None = None) -> str | None:
         """Return the reason why :meth:`update` is not possible now, or None."""
         mine = self._context.configuration
-        if mine is not None and mine.level < LEVEL_0_1:
+        if mine is not None and mine.level < LEVEL_UPDATES:
             return (
                 f"some members speak level {mine.level} of the protocol, which has no updates; install a "
                 "newer version there first"
@@ -366,7 +366,7 @@ class Node:
         if not mine.votes(me):
             voters = ", ".join(str(voter) for voter in mine.voters if voter in mine)
             raise StateError(f"{me} does not vote: release the seat at one of {voters}")
-        if mine.level < LEVEL_0_3:
+        if mine.level < LEVEL_SEAT_RELEASE:
             raise StateError("some members run a version that cannot release a seat: upgrade them first")
         if self._context.quorum_lost:
             raise StateError("releasing a seat needs a quorum: start a stopped voter, or force a new cluster")

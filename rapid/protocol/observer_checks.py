@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_0_5, SENDER_KEY, Endpoint, Member, level_of
+from rapid.overlay.member import LEVEL_CHECK_FLAGS, SENDER_KEY, Endpoint, Member, level_of
 
 PEERS = 256
 """The most differing peers that are remembered."""
@@ -25,7 +25,7 @@ class ObserverChecks:
         if checks is self._own:
             self._differing.pop(sender, None)
         # the probes of earlier releases never mention a check
-        elif (peer := mine.member(sender)) is not None and (checks or level_of(peer) >= LEVEL_0_5):
+        elif (peer := mine.member(sender)) is not None and (checks or level_of(peer) >= LEVEL_CHECK_FLAGS):
             self._differing[sender] = peer
 
     def list_differing(self, mine: Configuration | None) -> tuple[Endpoint, ...]:

@@ -11,7 +11,7 @@ from rapid.consensus.statements import FAST, NO_RANK
 from rapid.overlay.age import mark_founder
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint, Member
+from rapid.overlay.member import LEVEL_EMPTY_UPDATES, ClusterId, Endpoint, Member
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.founding_rules import Rule
@@ -153,7 +153,7 @@ def restore(parts: Parts, stored: DurableState, now: float) -> None:
         context.lineage.enter(mine.cluster_id, stored.predecessors)
         start_rejoin(parts, (), now)
     else:
-        if mine.level >= LEVEL_0_2 or context.identity.wanted != context.member:
+        if mine.level >= LEVEL_EMPTY_UPDATES or context.identity.wanted != context.member:
             context.restored_in = mine
         if stored.recent:
             context.embargo.reset(now, recent=True)

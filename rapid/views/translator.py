@@ -8,8 +8,8 @@ from itertools import chain
 from rapid.overlay.configuration import Configuration, concatenate
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import (
-    LEVEL_0_2,
     LEVEL_KEY,
+    LEVEL_OFFERS,
     PACKED_OFFERS,
     PROTOCOL_LEVEL,
     Endpoint,
@@ -127,7 +127,7 @@ def view_of(configuration: Configuration) -> View:
         str(configuration.digest),
         concatenate(configuration.summarise(_unmark_all)),
         offers=offers,
-        follows_offers=configuration.level >= LEVEL_0_2,
+        follows_offers=configuration.level >= LEVEL_OFFERS,
         agreed_values=configuration.values,
         level=min([configuration.level, *configuration.summarise_metadata(_find_stated_level)]),
     )

@@ -32,7 +32,7 @@ from rapid._features.work.wakeup import Wakeup
 from rapid._member.runtime.services.clock import clock
 from rapid._member.runtime.services.lease_rules import at_least
 from rapid.errors import CallError, OutcomeUnknown, ServiceAbsent, WireError
-from rapid.overlay.member import LEVEL_0_4, is_known_to_speak
+from rapid.overlay.member import LEVEL_LOCK_OFFERS, is_known_to_speak
 from rapid.views.view import View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
@@ -112,7 +112,7 @@ class Views:
             member
             for member in marked
             if find_offers(view, member.endpoint, "singleton", self.name)
-            or not is_known_to_speak(member, LEVEL_0_4)
+            or not is_known_to_speak(member, LEVEL_LOCK_OFFERS)
         ]
 
     def list_relays(self, to: Endpoint) -> list[Endpoint]:

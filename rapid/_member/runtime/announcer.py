@@ -11,7 +11,7 @@ from rapid._base.concurrency.futures import uncancellable_future
 from rapid._base.concurrency.originals import Lock
 from rapid._member.runtime.sickness import with_sickness
 from rapid.errors import MetadataError, StateError
-from rapid.overlay.member import LEVEL_0_3, LEVEL_KEY, METADATA_LIMIT, PACKED_OFFERS
+from rapid.overlay.member import LEVEL_KEY, LEVEL_PACKED_OFFERS, METADATA_LIMIT, PACKED_OFFERS
 from rapid.protocol.lease.offers import EXCLUSIVE_KINDS, IDLE, OFFERS, Offer, encode_offers, pack_offers
 
 if TYPE_CHECKING:
@@ -130,7 +130,7 @@ class Announcer:
             return marked
         if len(OFFERS) + len(self._plain) <= room:
             return marked | {OFFERS: self._plain}
-        if self._level < LEVEL_0_3:
+        if self._level < LEVEL_PACKED_OFFERS:
             raise MetadataError(
                 f"announcing {len(self._announced)} contexts needs {len(self._plain)} bytes, but the"
                 f" metadata leave only {max(0, room)}; upgrade all members to 0.3.0 or later, which has room"

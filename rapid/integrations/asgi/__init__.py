@@ -64,7 +64,7 @@ from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Client, downloa
 from rapid.integrations.asgi.tracing import Trace, find_route
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
 from rapid.integrations.services import LoopbackCheck, find_url_host, service_url
-from rapid.overlay.member import LEVEL_0_3
+from rapid.overlay.member import LEVEL_0_3, LEVEL_FORWARDED_STREAMS
 
 __all__ = ["ShardMiddleware", "accepts_events"]
 
@@ -430,7 +430,7 @@ class ShardMiddleware:
                     self._warn(owner, f"it has reached its limit of {FORWARDED_LIMIT} forwarded connections")
                     break
                 except NotExecuted as error:
-                    if isinstance(error, ServiceAbsent) and owner.node_id.level < LEVEL_0_3:
+                    if isinstance(error, ServiceAbsent) and owner.node_id.level < LEVEL_FORWARDED_STREAMS:
                         self._warn(owner, "it runs an older release, and has no url of its own")
                         break
             await asyncio.sleep(min(pause, left))
@@ -498,7 +498,7 @@ class ShardMiddleware:
             return None
         self._loopback.check(owner, "url", find_url_host(url), self._cluster.endpoint)
         if scope["type"] == "websocket":
-            if header(scope, b"origin") and owner.node_id.level >= LEVEL_0_3:
+            if header(scope, b"origin") and owner.node_id.level >= LEVEL_FORWARDED_STREAMS:
                 return None  # browsers follow no redirect of a WebSocket
             url = url.replace("http", "ws", 1)
         # without the root path, which no proxy removes on the way to that server

@@ -10,7 +10,14 @@ from functools import partial
 from math import inf
 
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, LEVEL_0_7, ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import (
+    LEVEL_ANNOUNCED_CROWDS,
+    LEVEL_SPONSORS,
+    ClusterId,
+    Endpoint,
+    Member,
+    NodeId,
+)
 from rapid.protocol.admission import replies
 from rapid.protocol.admission.cohort import Ward
 from rapid.protocol.admission.crowd import Crowd
@@ -60,7 +67,7 @@ class BulkJoin:
     def size(self) -> int:
         """The size of the crowd for which this process delegates; 0 while joiners take the paper's way."""
         epoch = self._epoch
-        if epoch is not None and (epoch.quorum_lost or epoch.configuration.level < LEVEL_0_2):
+        if epoch is not None and (epoch.quorum_lost or epoch.configuration.level < LEVEL_SPONSORS):
             return 0
         return self.crowd.size
 
@@ -75,7 +82,7 @@ class BulkJoin:
     def keep_waiting(self, request: JoinRequest, token: Hashable | None, attempt: JoinAttempt) -> bool:
         """Answer for a seed that is still joining. Return False to turn the joiner away instead."""
         context, cluster_id = self._context, attempt.cluster_id
-        if request.node_id.level < LEVEL_0_2 or replies.mismatch(request, context.settings, cluster_id):
+        if request.node_id.level < LEVEL_SPONSORS or replies.mismatch(request, context.settings, cluster_id):
             return False
         self.on_asked(
             request, token, context.now
@@ -92,7 +99,7 @@ class BulkJoin:
             return False
         if sponsor.enlist(joiner, token, now):
             self._expect(joiner.endpoint, now)
-            if self._epoch is not None and self._epoch.configuration.level >= LEVEL_0_7:
+            if self._epoch is not None and self._epoch.configuration.level >= LEVEL_ANNOUNCED_CROWDS:
                 sponsor.unannounced.append(Member(joiner.endpoint, joiner.node_id))
         self._settle(now)
         return True
@@ -231,9 +238,9 @@ class BulkJoin:
     def _may_admit(self, joiner: Member) -> bool:
         """Return whether a joiner can do without observers. An address in use or a seat needs them."""
         mine = None if self._epoch is None else self._epoch.configuration
-        if joiner.node_id.level < LEVEL_0_2 or joiner.endpoint == self._context.me:
+        if joiner.node_id.level < LEVEL_SPONSORS or joiner.endpoint == self._context.me:
             return False
-        return mine is None or (mine.level >= LEVEL_0_2 and mine.participant(joiner.endpoint) is None)
+        return mine is None or (mine.level >= LEVEL_SPONSORS and mine.participant(joiner.endpoint) is None)
 
     def _expect(self, joiner: Endpoint, now: float) -> None:
         self._intake.expect(joiner, now)

@@ -6,7 +6,7 @@ from collections.abc import Hashable
 from typing import NamedTuple
 
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_7, Endpoint
+from rapid.overlay.member import LEVEL_ANNOUNCED_CROWDS, Endpoint
 from rapid.protocol.messages import JoinRequest
 
 CROWD = 16
@@ -21,7 +21,7 @@ def needs_no_alerts(joiners: int, level: int) -> bool:
     The collector makes a crowd's alerts alone, so they prove no more than its proposal. They cost far more,
     and arrive in pieces, of which a voter would propose the first.
     """
-    return joiners > CROWD and level >= LEVEL_0_7
+    return joiners > CROWD and level >= LEVEL_ANNOUNCED_CROWDS
 
 
 class Arrival(NamedTuple):

@@ -13,7 +13,7 @@ import xxhash
 from rapid.overlay.amendments import list_heirs
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, Endpoint
+from rapid.overlay.member import LEVEL_DECISION_RELAYS, Endpoint
 from rapid.settings import Settings
 
 FANOUT = 5
@@ -55,7 +55,7 @@ def notified(configuration: Configuration, cut: Cut, me: Endpoint) -> list[Endpo
     spreads along the overlay, whose connections are open already.
     """
     gone = {removal.endpoint: removal.left for removal in cut.removed}
-    if configuration.size > NOTIFIED_BY_VOTERS and configuration.level >= LEVEL_0_2:
+    if configuration.size > NOTIFIED_BY_VOTERS and configuration.level >= LEVEL_DECISION_RELAYS:
         subjects = dict.fromkeys(configuration.subjects(me))
         waiting = [one for one in subjects if one not in gone and not configuration.votes(one)]
         leavers = [one for one in subjects if gone.get(one)]

@@ -14,7 +14,13 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, process_of, ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, Member, NodeId
+from rapid.overlay.member import (
+    LEVEL_CONVERGECAST,
+    LEVEL_OBJECTIONS,
+    Endpoint,
+    Member,
+    NodeId,
+)
 from rapid.overlay.steps import AT_ONCE, PAUSE
 from rapid.protocol.admission.crowd import needs_no_alerts
 from rapid.protocol.context import Context
@@ -90,7 +96,7 @@ class Epoch:
         max_failures = configuration.voter_count - classic_quorum(configuration.voter_count)
         self.detector: CutDetector = CutDetector(configuration, settings.h, settings.l, max_failures)
         self._convergecast: Convergecast | None = None
-        if configuration.all_vote and not self._small and configuration.level >= LEVEL_0_2:
+        if configuration.all_vote and not self._small and configuration.level >= LEVEL_CONVERGECAST:
             self._convergecast = Convergecast(
                 context, configuration, self.detector, self.gossip, self._on_flood
             )
@@ -109,7 +115,7 @@ class Epoch:
         self._next_step = Timer()
         """When to continue with the backlog or with a large proposal."""
         self._own = OwnReports(me)
-        self._all_object = configuration.level >= LEVEL_0_3
+        self._all_object = configuration.level >= LEVEL_OBJECTIONS
         """Whether all members object to reports, so that they propose alike."""
         measure_noise = self._links.measure_noise if self._all_object else None
         self._reinforcement = Reinforcement(

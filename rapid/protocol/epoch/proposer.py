@@ -9,7 +9,7 @@ from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_3, Endpoint, Member
+from rapid.overlay.member import LEVEL_HURRIED_CUTS, Endpoint, Member
 from rapid.protocol.admission.crowd import needs_no_alerts
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.agreement import Agreement
@@ -58,7 +58,7 @@ class Proposer:
         self._agreement = agreement
         self._convergecast = convergecast
         # members of older releases neither hurry nor wait for staying voters, and would propose other cuts
-        self._all_hurry = configuration.level >= LEVEL_0_3
+        self._all_hurry = configuration.level >= LEVEL_HURRIED_CUTS
         self._hurries = self._all_hurry and configuration.votes(context.me)
         self._crowded_after = now + CROWDED_AFTER
         self._routine_since = inf

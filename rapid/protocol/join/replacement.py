@@ -8,7 +8,7 @@ from math import inf
 
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_0_6, Endpoint, level_of
+from rapid.overlay.member import LEVEL_GATHERING, Endpoint, level_of
 from rapid.protocol.context import Context
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.join.bootstrap_election import BootstrapElection
@@ -49,9 +49,9 @@ class Replacement:
         self._founding, self._pending, self._round_ends, self._is_asked = None, {}, -inf, False
         if self._is_electing and context.member.votes and context.me not in context.seeds and self._may_ask:
             context.gathering.identify_seeds(configuration)
-        if self._is_electing and (self._older or configuration.level < LEVEL_0_6):
+        if self._is_electing and (self._older or configuration.level < LEVEL_GATHERING):
             for voter in filter(None, map(configuration.participant, configuration.voters)):
-                if level_of(voter) < LEVEL_0_6:
+                if level_of(voter) < LEVEL_GATHERING:
                     self._older[voter.endpoint] = None
                 else:
                     self._older.pop(voter.endpoint, None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_0_2, Member
+from rapid.overlay.member import LEVEL_OFFERS, Member
 from rapid.protocol.lease.drift import at_least
 from rapid.protocol.lease.offers import has_offers, read_offers
 
@@ -28,7 +28,7 @@ class Durations:
     def follow(self, configuration: Configuration, now: float) -> None:
         """Update the durations for the next configuration."""
         announced = set[float]().union(*configuration.summarise_metadata(_find_leases))
-        applies = announced and configuration.level >= LEVEL_0_2
+        applies = announced and configuration.level >= LEVEL_OFFERS
         self.held = min(announced) if applies else self._own
         longest = max((self._own, *announced))
         if longest >= self.longest or now >= self._longest_ends:

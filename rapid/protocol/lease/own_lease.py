@@ -13,7 +13,13 @@ from rapid.detection.backoff import backoff
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, LEVEL_0_5, ClusterId, Endpoint, NodeId
+from rapid.overlay.member import (
+    LEVEL_LEASE_RELAYS,
+    LEVEL_STARVATION,
+    ClusterId,
+    Endpoint,
+    NodeId,
+)
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.messages import Lease, LeaseRequest
@@ -215,7 +221,7 @@ class OwnLease:
         voting = sorted((member for member in mine.members if member.votes), key=lambda voter: voter.node_id)
         first, *voters = (voter.endpoint for voter in (*voting, *mine.seats))
         neighbours = []
-        if not mine.all_vote and mine.level >= LEVEL_0_2:
+        if not mine.all_vote and mine.level >= LEVEL_LEASE_RELAYS:
             neighbours = [one for one in dict.fromkeys(mine.subjects(self._me)) if not mine.votes(one)]
         self._keepers = [first, *filter(None, chain.from_iterable(zip_longest(voters, neighbours)))]
         return self._keepers
@@ -255,7 +261,7 @@ class OwnLease:
     def is_lacking(self, now: float) -> bool:
         """Return whether this member needs a lease, and has had none for the duration of one."""
         mine = self._configuration
-        if not self.used or mine is None or mine.level < LEVEL_0_5:
+        if not self.used or mine is None or mine.level < LEVEL_STARVATION:
             return False
         return now > max(self.until, self._needed_since) + self.duration
 

@@ -8,7 +8,12 @@ from rapid._member.runtime.services.environment import environment
 from rapid._member.runtime.view_waits import ViewWaits
 from rapid.errors import StateError
 from rapid.overlay.agreed_values import DELETION, Value
-from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, level_of
+from rapid.overlay.member import (
+    LEVEL_AGREED_VALUES,
+    LEVEL_DELETIONS,
+    Endpoint,
+    level_of,
+)
 
 if TYPE_CHECKING:
     from rapid._member.runtime.feed import Feed
@@ -20,11 +25,11 @@ __all__ = ["values_refusal"]
 
 def values_refusal(view: View) -> str | None:
     """Return why no value can be written in this view, or None when one can."""
-    older = [member.endpoint for member in view.members if member.node_id.level < LEVEL_0_2]
+    older = [member.endpoint for member in view.members if member.node_id.level < LEVEL_AGREED_VALUES]
     if view.follows_offers or not older:  # members that were upgraded in place keep their node ids
         return None
     others = f" and {len(older) - 1} more" if len(older) > 1 else ""
-    return f"all members must speak protocol level {LEVEL_0_2}: upgrade {older[0]}{others}"
+    return f"all members must speak protocol level {LEVEL_AGREED_VALUES}: upgrade {older[0]}{others}"
 
 
 class ValueWriter:
@@ -64,4 +69,4 @@ class ValueWriter:
         """Return a member or a seat that cannot delete values. Views do not show the levels."""
         mine = self._member.configuration
         everyone = () if mine is None else (*mine.members, *mine.seats)
-        return next((member.endpoint for member in everyone if level_of(member) < LEVEL_0_3), None)
+        return next((member.endpoint for member in everyone if level_of(member) < LEVEL_DELETIONS), None)
