@@ -69,7 +69,7 @@ def hand_off() -> str:
 
 
 def sponsors() -> str:
-    """Draw one tree of joiners, with three wards for each sponsor to keep it legible."""
+    """Draw one tree of joiners, with three joiners for each sponsor to keep it legible."""
     seed, voter, root = (400.0, 50.0), (700.0, 50.0), (400.0, 130.0)
     middles = [(root[0] + 190 * at, 210.0) for at in (-1, 0, 1)]
     edges = [(seed, root), *((root, middle) for middle in middles)]

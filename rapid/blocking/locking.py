@@ -34,13 +34,13 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
         return self
 
     def __exit__(self, *exception: object) -> None:
-        from rapid._features.work.job import PATIENCE  # loaded with the service
+        from rapid._features.work.job import ABANDON_AFTER  # loaded with the service
 
         services = self._service.services
         if services.is_mine:  # a forked child has nothing to end
             # the service warns of a holder that hangs, and keeps its lock
             with suppress(TimeoutError):
-                wait_for_result(self._service.retire(), services.settings.lease + PATIENCE)
+                wait_for_result(self._service.retire(), services.settings.lease + ABANDON_AFTER)
 
     def hold(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1

@@ -5,8 +5,8 @@ The paper has no such rule. Without it, a network that loses packets everywhere 
 A subject's *trouble* counts its late answers and missed probes. The *noise* is the mean trouble of the other
 subjects. There is one test, :meth:`LinkQuality.excuses`: the network excuses a subject whose trouble is less
 than ``WORSE`` times the noise. An observer does not report such a subject, and objects when others do. The
-excuse ends when the subject has been silent for ``PATIENCE`` intervals, or has missed every probe for twice
-as long.
+excuse ends when the subject has been silent for ``LONGEST_EXCUSE`` intervals, or has missed every probe for
+twice as long.
 
 An *outage* leaves nothing to compare, because too many subjects are silent at once. TCP doubles its pause
 after each retransmission, so a connection can stay silent after the outage for as long as the outage lasted.
@@ -27,7 +27,7 @@ WORSE = 4
 """How many times as much trouble as the others a subject, or a group of them, must have to be at fault."""
 MISSES = 4
 """How many missed probes it usually takes to report a subject."""
-PATIENCE = 14
+LONGEST_EXCUSE = 14
 """The most intervals of silence that noise excuses. TCP sends its sixth retransmission after 12.6 s."""
 PROOF = 10
 """The timely answers, of all ordinary subjects together, that it takes to show that a noise has ended."""
@@ -99,7 +99,7 @@ class LinkQuality:
     def __init__(self, probe_interval: float) -> None:
         self._interval = probe_interval
         self._window = WINDOW * probe_interval
-        self._patience = PATIENCE * probe_interval
+        self._patience = LONGEST_EXCUSE * probe_interval
         self._memory = MEMORY * probe_interval
         self._histories: dict[Endpoint, _History] = {}
         self._late_at = -inf

@@ -124,10 +124,10 @@ class Tally:
     def reveals_others(self, subject: Endpoint) -> bool:
         """Return whether no other member is reported, and the subject cannot become stable without a second
         failure showing: the observers that it needs for that also hold ``l`` rings of each other member."""
-        mine = self._configuration
-        held = Counter(mine.observers(subject))
-        needed = {observer for observer, rings in held.items() if rings > mine.k - self._h}
-        others = (other for other in mine.endpoints if other != subject and other not in needed)
+        view = self._configuration
+        held = Counter(view.observers(subject))
+        needed = {observer for observer, rings in held.items() if rings > view.k - self._h}
+        others = (other for other in view.endpoints if other != subject and other not in needed)
         return {*self.reported} <= {subject} and all(
-            sum(observer in needed for observer in mine.observers(other)) >= self._l for other in others
+            sum(observer in needed for observer in view.observers(other)) >= self._l for other in others
         )

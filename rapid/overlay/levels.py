@@ -11,28 +11,28 @@ from rapid.overlay.member import (
 )
 
 
-def level_conflict(mine: Configuration, joiner: Member) -> str | None:
+def level_conflict(view: Configuration, joiner: Member) -> str | None:
     """Return the reason why the joiner's protocol level prevents it from joining, or None."""
-    if mine.has_seat(joiner):
+    if view.has_seat(joiner):
         return None  # an upgraded voter keeps its node id
-    if joiner.node_id.level < LEVEL_NON_VOTERS and mine.has_non_voters:
+    if joiner.node_id.level < LEVEL_NON_VOTERS and view.has_non_voters:
         return (
             f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members that "
             f"do not vote, which needs level {LEVEL_NON_VOTERS}; install a newer version there"
         )
-    if joiner.node_id.level < LEVEL_AGREED_VALUES and mine.values:
+    if joiner.node_id.level < LEVEL_AGREED_VALUES and view.values:
         return (
             f"it speaks level {joiner.node_id.level} of the protocol, and this cluster keeps schedules "
             f"or placement plans, which needs level {LEVEL_AGREED_VALUES}; install a newer version there"
         )
-    if joiner.node_id.level < LEVEL_PACKED_OFFERS and mine.has_packed_offers:
+    if joiner.node_id.level < LEVEL_PACKED_OFFERS and view.has_packed_offers:
         return (
             f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members with very"
             f" many open contexts, which needs level {LEVEL_PACKED_OFFERS}; install a newer version there"
         )
-    if not joiner.votes and mine.level < LEVEL_NON_VOTERS:
+    if not joiner.votes and view.level < LEVEL_NON_VOTERS:
         return (
             f"it does not vote, which needs level {LEVEL_NON_VOTERS} of the protocol, and some members speak "
-            f"level {mine.level}; install a newer version there first"
+            f"level {view.level}; install a newer version there first"
         )
     return None

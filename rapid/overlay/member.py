@@ -120,7 +120,7 @@ def _is_ipv6(host: str) -> bool:
 PROTOCOL_LEVEL = 8
 """The level of the protocol that this version speaks."""
 LEVEL_0_1, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, LEVEL_0_6, LEVEL_0_7 = range(2, 9)
-"""The level of each release. Checks use the name of their feature; docs/internals/design.md explains those."""
+"""The level of each release. Checks use the name of their feature; see docs/internals/design.md."""
 LEVEL_NON_VOTERS = LEVEL_UPDATES = LEVEL_0_1
 LEVEL_OFFERS = LEVEL_AGREED_VALUES = LEVEL_SEATS = LEVEL_SPONSORS = LEVEL_CONVERGECAST = LEVEL_0_2
 LEVEL_EMPTY_UPDATES = LEVEL_LEASE_RELAYS = LEVEL_DECISION_RELAYS = LEVEL_DURABLE_IDS = LEVEL_0_2

@@ -79,30 +79,30 @@ def _of_a_member(name: str) -> Callable[[Header, AcceptanceContext], str | None]
     """Return a rule that accepts members of the view and reported joiners."""
 
     def rule(header: Header, here: AcceptanceContext) -> str | None:
-        mine = here.configuration
-        if mine is None or header.cluster_id != mine.cluster_id:
+        view = here.configuration
+        if view is None or header.cluster_id != view.cluster_id:
             return f"{name}_of_other_cluster"
-        if mine.participant(header.sender) is None and not (
+        if view.participant(header.sender) is None and not (
             here.epoch is not None and here.epoch.detector.expects(header.sender)
         ):
             # a removed member may not know of its removal yet
-            return f"{LATE}{name}" if header.version < mine.version else f"{name}_of_non_member"
-        return _implausible(header, mine.version)
+            return f"{LATE}{name}" if header.version < view.version else f"{name}_of_non_member"
+        return _implausible(header, view.version)
 
     return rule
 
 
 def _decided(header: Header, here: AcceptanceContext) -> str | None:
     """Accept a member's decision. If all members have left together, they confirm that to each other."""
-    mine = here.configuration
-    have_all_left = mine is not None and header.cluster_id == mine.cluster_id and not mine.voter_count
+    view = here.configuration
+    have_all_left = view is not None and header.cluster_id == view.cluster_id and not view.voter_count
     return None if have_all_left and here.knows(header.sender) else _DECISION(header, here)
 
 
 def _leaving(header: Header, here: AcceptanceContext) -> str | None:
-    mine = here.configuration
+    view = here.configuration
     # a joiner that has given up may leave, too
-    ours = mine is not None and header.cluster_id == mine.cluster_id
+    ours = view is not None and header.cluster_id == view.cluster_id
     return None if ours and here.epoch is not None else "leave_of_non_member"
 
 
@@ -127,11 +127,11 @@ def _answer(name: str) -> Callable[[Header, AcceptanceContext], str | None]:
     """Return a rule that accepts an answer only from a peer that was asked."""
 
     def rule(header: Header, here: AcceptanceContext) -> str | None:
-        mine = here.configuration
+        view = here.configuration
         if header.k not in (None, here.k):
             return f"{name}_with_other_k"
-        if header.kind is Snapshot and mine is not None and header.sender == here.informant:
-            return _implausible(header, mine.version)
+        if header.kind is Snapshot and view is not None and header.sender == here.informant:
+            return _implausible(header, view.version)
         if (
             header.kind is Snapshot
             and here.attempt is not None
@@ -141,23 +141,23 @@ def _answer(name: str) -> Callable[[Header, AcceptanceContext], str | None]:
                 return f"unrequested_{name}"
             known = header.cluster_id == here.attempt.cluster_id
             return _implausible(header, here.attempt.version) if known else None
-        if mine is None or here.epoch is None or header.cluster_id != mine.cluster_id:
+        if view is None or here.epoch is None or header.cluster_id != view.cluster_id:
             return f"{name}_of_other_cluster"
         if not here.catch_up.asked_lately(header.sender, here.now):
             # a sponsor and a seed may both send the first view
-            repeated = header.kind is Snapshot and header.version <= mine.version and header.sender in mine
+            repeated = header.kind is Snapshot and header.version <= view.version and header.sender in view
             return f"{LATE}snapshot" if repeated else f"unrequested_{name}"
-        return _implausible(header, mine.version)
+        return _implausible(header, view.version)
 
     return rule
 
 
 def _new_cluster_forced(header: Header, here: AcceptanceContext) -> str | None:
     """Accept the notice from current and former members, and from seeds."""
-    mine = here.configuration
-    if mine is None or here.epoch is None or header.k != here.k:
+    view = here.configuration
+    if view is None or here.epoch is None or header.k != here.k:
         return "new_cluster_without_member"
-    return _implausible(header, mine.version) if here.knows(header.sender) else "new_cluster_of_non_member"
+    return _implausible(header, view.version) if here.knows(header.sender) else "new_cluster_of_non_member"
 
 
 def _implausible(header: Header, known: int) -> str | None:

@@ -76,10 +76,10 @@ class CatchUp:
 
     # -- when this member is behind
 
-    def ask(self, peer: Endpoint, mine: Configuration, node_id: NodeId, now: float) -> None:
+    def ask(self, peer: Endpoint, view: Configuration, node_id: NodeId, now: float) -> None:
         """Ask a peer that is ahead, at most once per ``probe_retry``."""
         pause = self._settings.probe_retry
-        asked = self._asked_at if peer in mine else self._strangers
+        asked = self._asked_at if peer in view else self._strangers
         while (first := next(iter(asked), None)) is not None and asked[first] + pause <= now:
             del asked[first]
         if peer in asked or self.is_applying:
@@ -93,7 +93,7 @@ class CatchUp:
         if len(self._requested) > REQUESTS:
             del self._requested[next(iter(self._requested))]
         self._outbox.stats["catch_up_requests"] += 1
-        self._outbox.send(peer, ConfigurationRequest(self._me, mine.cluster_id, mine.version, node_id))
+        self._outbox.send(peer, ConfigurationRequest(self._me, view.cluster_id, view.version, node_id))
 
     def asked_lately(self, peer: Endpoint, now: float) -> bool:
         """Return whether an answer of this peer may still arrive; a large configuration takes long."""
@@ -117,25 +117,25 @@ class CatchUp:
     # -- when a peer is behind
 
     def answer(
-        self, request: ConfigurationRequest, mine: Configuration, token: Hashable | None, now: float
+        self, request: ConfigurationRequest, view: Configuration, token: Hashable | None, now: float
     ) -> None:
         """Send the cuts that the peer has missed, or the whole configuration.
 
         Peers outside the view may be former members, so a few of them are answered as well.
         """
-        if request.cluster_id != mine.cluster_id:
+        if request.cluster_id != view.cluster_id:
             self._outbox.reject("request_for_other_cluster", request.sender)
-        elif request.have is not None and request.have > mine.version:
+        elif request.have is not None and request.have > view.version:
             self._outbox.reject("request_from_newer_version", request.sender)
-        elif request.have is None or request.have < mine.version:
-            if request.sender not in mine and not self._may_answer(request.sender, now):
+        elif request.have is None or request.have < view.version:
+            if request.sender not in view and not self._may_answer(request.sender, now):
                 self._outbox.stats["dropped:configuration_request"] += 1
                 return
             cuts = None if request.have is None else self._history.since(request.have)
             if cuts is None or request.have is None:
-                self._outbox.answer(token, request.sender, Snapshot(self._me, mine, self._lineage.ids))
+                self._outbox.answer(token, request.sender, Snapshot(self._me, view, self._lineage.ids))
             else:
-                missed = Cuts(self._me, mine.cluster_id, request.have, _first(cuts))
+                missed = Cuts(self._me, view.cluster_id, request.have, _first(cuts))
                 self._outbox.answer(token, request.sender, missed)
 
     def remind(self, batch: GossipBatch) -> None:
@@ -163,13 +163,13 @@ class CatchUp:
 
     def compare(self, peer: Endpoint, digest: int, epoch: Epoch) -> None:
         """Exchange all entries with a peer whose digest differs twice in a row, while neither has changed."""
-        mine = epoch.gossip.digest
+        own_digest = epoch.gossip.digest
         # members without a vote do not receive the gossip of others, nor do any before it is flooded
         floods = epoch.gossip.divert is None and epoch.votes and epoch.configuration.votes(peer)
-        if digest == mine or not floods:
+        if digest == own_digest or not floods:
             self._unequal.pop(peer, None)
-        elif self._unequal.get(peer) != (mine, digest):  # entries may be on their way
-            self._unequal[peer] = (mine, digest)
+        elif self._unequal.get(peer) != (own_digest, digest):  # entries may be on their way
+            self._unequal[peer] = (own_digest, digest)
         else:
             del self._unequal[peer]
             self._outbox.stats["gossip_exchanges"] += 1

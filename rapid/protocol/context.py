@@ -193,8 +193,8 @@ class Context:
     @property
     def remembers(self) -> bool:
         """Whether this is a voter whose state file names a durable cluster. It never founds another."""
-        mine, votes = self.configuration, self.identity.preferred.votes or self.member.votes
-        return self.options.durable and votes and mine is not None and mine.is_durable
+        view, votes = self.configuration, self.identity.preferred.votes or self.member.votes
+        return self.options.durable and votes and view is not None and view.is_durable
 
     def decide_work(self, now: float) -> Rule:
         """Return the rule that says whether this member's cluster may work."""
@@ -233,23 +233,25 @@ class Context:
 
     def position(self) -> Position:
         """Return the epoch of this process, as the last fields of a probe or of its answer."""
-        mine, gossip = self.configuration, self.gossip
-        if mine is None:
+        view, gossip = self.configuration, self.gossip
+        if view is None:
             return Position()
         if gossip is None:
-            return Position(mine.cluster_id, mine.version)
+            return Position(view.cluster_id, view.version)
         # a voter with a seat takes part in its cluster, but cannot admit anybody
-        lost = self.quorum_lost or (bool(mine.seats) and self.me not in mine)
+        lost = self.quorum_lost or (bool(view.seats) and self.me not in view)
         # a member without a quorum may be the faulty one, and must not stop the others' work
         notice = None if lost else self.embargo.notice(self.now)
-        size, failing, recent = mine.size or 1, self.failing, self.embargo.recent
-        return Position(mine.cluster_id, mine.version, gossip.digest, size, failing, lost, recent, "", notice)
+        size, failing, recent = view.size or 1, self.failing, self.embargo.recent
+        return Position(view.cluster_id, view.version, gossip.digest, size, failing, lost, recent, "", notice)
 
     def summary(self) -> ClusterSummary:
         """Return this member's cluster as its probes describe it."""
-        mine = self.position()
-        assert mine.cluster_id is not None, "only a member ranks its cluster"
-        return ClusterSummary(mine.cluster_id, mine.size, mine.failing, mine.quorum_lost, mine.recent)
+        position = self.position()
+        assert position.cluster_id is not None, "only a member ranks its cluster"
+        return ClusterSummary(
+            position.cluster_id, position.size, position.failing, position.quorum_lost, position.recent
+        )
 
     def probe(self, member: Member, sequence: int = 0) -> None:
         """Probe a member, by its node id. The ack repeats the sequence number."""

@@ -27,7 +27,7 @@ class KnownPeers:
         while len(self._past) > PAST_LIMIT:
             del self._past[next(iter(self._past))]
 
-    def include(self, endpoint: Endpoint, mine: Configuration | None, seeds: Iterable[Endpoint]) -> bool:
+    def include(self, endpoint: Endpoint, view: Configuration | None, seeds: Iterable[Endpoint]) -> bool:
         """Return whether this is the address of a present or former member, or of a seed."""
-        takes_part = mine is not None and mine.participant(endpoint) is not None
+        takes_part = view is not None and view.participant(endpoint) is not None
         return takes_part or endpoint in self._past or endpoint in seeds

@@ -85,26 +85,26 @@ class LeaveProcedure:
 
     def wake(self, epoch: Epoch, now: float) -> None:
         """Probe the voters before the timeout, and extend it while this vote is needed and can help."""
-        context, mine, check = self._context, epoch.configuration, self.check
+        context, view, check = self._context, epoch.configuration, self.check
         if now >= self.probe_at:
             self.probe_at = now + context.settings.probe_timeout / 2
             if epoch.votes:
-                check.probe(mine, now)
+                check.probe(view, now)
         if not epoch.votes or max(now, context.lease.until) >= self._limit:
             return
         if not (self._stays or now >= self.due):
             return
         since = now - self._check_time
-        if not check.can_agree(mine, now):
+        if not check.can_agree(view, now):
             self.due = now
-        elif not (self._stays or check.is_spare(mine, epoch.detector.leaving, since)):
+        elif not (self._stays or check.is_spare(view, epoch.detector.leaving, since)):
             self._stays, self.due = True, self._limit
             context.stats["leaves_delayed"] += 1
-            context.outbox.notify(LeaveDelayed(tuple(check.list_silent(mine, since)), self._limit - now))
+            context.outbox.notify(LeaveDelayed(tuple(check.list_silent(view, since)), self._limit - now))
 
-    def announce(self, mine: Configuration, node_id: NodeId) -> None:
+    def announce(self, view: Configuration, node_id: NodeId) -> None:
         """Send the leave request for this configuration, in which this member has ``node_id``."""
-        announce(self._context.me, node_id, mine, self._context.outbox, self._attempts)
+        announce(self._context.me, node_id, view, self._context.outbox, self._attempts)
         self._attempts += 1
 
     def on_decided(self, without_me: Configuration, now: float, *, is_needed: bool = False) -> None:
@@ -122,10 +122,10 @@ class LeaveProcedure:
         """Wait for a member of the decided configuration. Mostly its notice is on the way already."""
         self._successor, self.probe_at = successor, now + self._context.settings.gossip_interval
 
-    def await_observers(self, mine: Configuration, cut: Cut) -> None:
+    def await_observers(self, view: Configuration, cut: Cut) -> None:
         """Wait for this member's observers to confirm a cut after which no member remains."""
         leavers = {removal.endpoint for removal in cut.removed if removal.left}
-        self._observers = leavers.intersection(mine.observers(self._context.me)) - {self._context.me}
+        self._observers = leavers.intersection(view.observers(self._context.me)) - {self._context.me}
 
     def remind(self, now: float) -> None:
         """Probe some remaining voters, if it is time to. Those that lack the decision then ask for it."""

@@ -49,7 +49,7 @@ from rapid.protocol.recovery.move import Move
 from rapid.protocol.seat_return import SeatReturn
 from rapid.protocol.update_procedure import UpdateProcedure
 
-EARLY_WISHES_LIMIT = 256
+EARLY_REQUESTS_LIMIT = 256
 """How many requests for an update are kept until the epoch that they are for. They are repeated."""
 EARLY_LEASE_LIMIT = 4096
 """How many requests for a lease, and queries of keepers. They are repeated as well."""
@@ -90,7 +90,7 @@ class Membership:
         self.announce_leave_at = inf
         """When to ask for this member's removal again."""
         self.update: UpdateProcedure | None = None
-        self._early_wishes = deque[UpdateRequest | Leaving](maxlen=EARLY_WISHES_LIMIT)
+        self._early_requests = deque[UpdateRequest | Leaving](maxlen=EARLY_REQUESTS_LIMIT)
         """Requests for the next epoch, whose senders were in it first."""
         self.leasing = Leasing(context, epoch)
         self._early_lease_messages = deque[LeaseMessage](maxlen=EARLY_LEASE_LIMIT)
@@ -155,14 +155,14 @@ class Membership:
 
     def wake(self, now: float) -> None:
         """Repeat the requests of this member that are due."""
-        mine = self.configuration
+        view = self.configuration
         if self.update is not None and now >= self.update.due:
             self.ask_update(now)
         if now >= self.announce_leave_at:
             self.announce_leave(now)
         if self.leave is not None:
             self.leave.wake(self.epoch, now)
-        if self.seat is not None and now >= self.seat.due and self.seat.wake(mine, now):
+        if self.seat is not None and now >= self.seat.due and self.seat.wake(view, now):
             self._report_own(Status.UP, self.seat.member, now)
         if now >= self.leasing.due:
             self.leasing.departs = self.departs
@@ -198,9 +198,9 @@ class Membership:
     def announce(self, cut: Cut) -> None:
         """Send the decision to some neighbours, without the contents to those that have them, and to the
         members that this one has to notify."""
-        mine = self.configuration
+        view = self.configuration
         short, whole = (
-            Decided(self._context.me, mine.cluster_id, mine.version, cut.digest, contents)
+            Decided(self._context.me, view.cluster_id, view.version, cut.digest, contents)
             for contents in (None, cut)
         )
         if self.epoch.votes:
@@ -208,10 +208,10 @@ class Membership:
             for neighbour in self.epoch.list_audience(cut):
                 self._context.outbox.send(neighbour, short if neighbour in informed else whole)
         me = self._context.me
-        notified = [*audience.notified(mine, cut, me), *audience.handing_over(mine, cut, me)]
-        if self.leave is not None and not (mine.size_after(cut) or mine.seats_after(cut)):
-            self.leave.await_observers(mine, cut)
-            notified += mine.subjects(me)
+        notified = [*audience.notified(view, cut, me), *audience.handing_over(view, cut, me)]
+        if self.leave is not None and not (view.size_after(cut) or view.seats_after(cut)):
+            self.leave.await_observers(view, cut)
+            notified += view.subjects(me)
         for endpoint in dict.fromkeys(notified):
             if endpoint != me:  # if all voters leave, a voter's share can include itself
                 self._context.outbox.send(endpoint, whole)
@@ -271,25 +271,25 @@ class Membership:
 
     def release_seats(self, seats: Sequence[Member], now: float) -> None:
         """Report these seats as leaving, in each epoch until they are gone or their voters have returned."""
-        mine = self.configuration
-        self._released = [seat for seat in (*self._released, *seats) if mine.has_seat(seat)]
-        if mine.level >= LEVEL_SEAT_RELEASE and self.epoch.votes:
+        view = self.configuration
+        self._released = [seat for seat in (*self._released, *seats) if view.has_seat(seat)]
+        if view.level >= LEVEL_SEAT_RELEASE and self.epoch.votes:
             for seat in self._released:
-                self.epoch.alert(seat, Status.LEAVING, (1 << mine.k) - 1, now)
+                self.epoch.alert(seat, Status.LEAVING, (1 << view.k) - 1, now)
 
     def _report_own(self, status: Status, subject: Member, now: float) -> None:
-        """Report this member's own wish, where it is the only voter."""
-        mine = self.configuration
-        if mine.voter_count == 1 and mine.votes(subject.endpoint):
-            self.epoch.alert(subject, status, self.rings_of_wish(subject.endpoint), now)
+        """Report this member's own request, where it is the only voter."""
+        view = self.configuration
+        if view.voter_count == 1 and view.votes(subject.endpoint):
+            self.epoch.alert(subject, status, self.rings_for_request(subject.endpoint), now)
 
     def enter(self, cut: Cut | None, now: float) -> None:
         """Begin the present epoch: repeat this member's own requests, and handle the early ones of others."""
-        context, mine = self._context, self.configuration
-        context.lease.begin(mine, cut, now)
+        context, view = self._context, self.configuration
+        context.lease.begin(view, cut, now)
         self.leasing = Leasing(context, self.epoch, self.leasing.starvation)
         self.update = None
-        if (known := mine.member(context.me)) is None:
+        if (known := view.member(context.me)) is None:
             context.lease.end()  # a seat only grants leases
         else:
             context.identity.become(known)  # the view may have changed its vote or its metadata
@@ -301,25 +301,25 @@ class Membership:
             self.announce_leave(now)
         if self.move is not None:
             self.move.on_installed(now)
-        if self.forcing is not None and not self.forcing.on_installed(mine, now):
+        if self.forcing is not None and not self.forcing.on_installed(view, now):
             self.forcing = None
         self.start_update(now)
         self.release_seats((), now)
-        early, self._early_wishes = self._early_wishes, deque(maxlen=EARLY_WISHES_LIMIT)
-        for wish in early:
-            if isinstance(wish, Leaving):
-                self.on_leaving(wish, None, now)
+        early, self._early_requests = self._early_requests, deque(maxlen=EARLY_REQUESTS_LIMIT)
+        for request in early:
+            if isinstance(request, Leaving):
+                self.on_leaving(request, None, now)
             else:
-                self.on_update_request(wish, now)
+                self.on_update_request(request, now)
         messages, self._early_lease_messages = self._early_lease_messages, deque(maxlen=EARLY_LEASE_LIMIT)
         for message in messages:
             self.on_lease_message(message, now)
 
     def _needs_my_vote(self, cut: Cut | None) -> bool:
         """Whether this member is the only voter because all others were updated in the same cut, too."""
-        mine = self.configuration
-        alone = cut is not None and len(cut.updated) + len(cut.joined) == mine.size
-        return alone and mine.voter_count == 1
+        view = self.configuration
+        alone = cut is not None and len(cut.updated) + len(cut.joined) == view.size
+        return alone and view.voter_count == 1
 
     # -- leases
 
@@ -355,15 +355,15 @@ class Membership:
 
     def on_gossip(self, batch: GossipBatch, now: float) -> None:
         """Merge gossip of this epoch; keep gossip of a later one, and catch up."""
-        mine = self.configuration
+        view = self.configuration
         if self.is_moving_to(batch.cluster_id):
             self._catch_up.keep(batch)  # other members may have the view with this process before it has
-        elif batch.version > mine.version:
+        elif batch.version > view.version:
             self._catch_up.keep(batch)
             self.catch_up(batch.sender, now)
-        elif batch.version < mine.version:
+        elif batch.version < view.version:
             self._context.stats["late_gossip"] += 1
-        elif mine.participant(batch.sender) is None:
+        elif view.participant(batch.sender) is None:
             # it is a joiner, or a former member
             self._context.outbox.reject("gossip_of_non_member", batch.sender)
         else:
@@ -388,53 +388,53 @@ class Membership:
 
     def on_leaving(self, leaving: Leaving, token: Hashable | None, now: float) -> None:
         """Report a member that leaves. A joiner that has given up sends the same message."""
-        context, mine = self._context, self.configuration
-        member = mine.member(leaving.sender)
+        context, view = self._context, self.configuration
+        member = view.member(leaving.sender)
         if member is None:
             self._join_handler.withdrawn(leaving, token, now)
         elif member.node_id != leaving.node_id:
             context.outbox.reject("leave_of_earlier_process", leaving.sender)
-        elif leaving.version > mine.version:
-            self._early_wishes.append(leaving)
+        elif leaving.version > view.version:
+            self._early_requests.append(leaving)
         else:
-            rings = self.rings_of_wish(leaving.sender)
+            rings = self.rings_for_request(leaving.sender)
             # a process that has resumed from the leaver's state file may hold a lease on a later version
-            is_stale = leaving.version < mine.version and is_durable(member)
+            is_stale = leaving.version < view.version and is_durable(member)
             if rings and not is_stale:
                 self.epoch.alert(member, Status.LEAVING, rings, now)
-            if leaving.version < mine.version:  # a joiner that has given up may not know that it was admitted
-                admitted = Admitted(context.me, mine.cluster_id, mine.version)
+            if leaving.version < view.version:  # a joiner that has given up may not know that it was admitted
+                admitted = Admitted(context.me, view.cluster_id, view.version)
                 context.outbox.answer(token, leaving.sender, admitted)
 
     def on_update_request(self, request: UpdateRequest, now: float) -> None:
         """Report the update that a member asks for."""
-        mine, wanted = self.configuration, request.member
-        if request.version > mine.version:
-            self._early_wishes.append(request)
-        elif request.version < mine.version:
+        view, wanted = self.configuration, request.member
+        if request.version > view.version:
+            self._early_requests.append(request)
+        elif request.version < view.version:
             self._context.stats["late_update_requests"] += 1  # it asks again in each epoch
-        elif wanted.endpoint != request.sender or not mine.includes(wanted):
+        elif wanted.endpoint != request.sender or not view.includes(wanted):
             self._context.outbox.reject("update_of_other_process", request.sender)
-        elif mine.level < (LEVEL_PACKED_OFFERS if PACKED_OFFERS in wanted.metadata else LEVEL_UPDATES):
+        elif view.level < (LEVEL_PACKED_OFFERS if PACKED_OFFERS in wanted.metadata else LEVEL_UPDATES):
             self._context.stats["late_update_requests"] += 1  # a member of an older version has joined
-        elif (rings := self.rings_of_wish(wanted.endpoint)) and (
-            wanted != mine.member(wanted.endpoint) or mine.level >= LEVEL_EMPTY_UPDATES
+        elif (rings := self.rings_for_request(wanted.endpoint)) and (
+            wanted != view.member(wanted.endpoint) or view.level >= LEVEL_EMPTY_UPDATES
         ):
             self.epoch.alert(wanted, Status.UPDATED, rings, now)
 
-    def rings_of_wish(self, endpoint: Endpoint) -> int:
+    def rings_for_request(self, endpoint: Endpoint) -> int:
         """The rings on which this member reports that another one leaves or is updated."""
-        mine, me = self.configuration, self._context.me
-        if mine.asks_voters and mine.votes(me):
-            return (1 << mine.k) - 1
-        return ring_bits(mine.observers(endpoint), me)
+        view, me = self.configuration, self._context.me
+        if view.asks_voters and view.votes(me):
+            return (1 << view.k) - 1
+        return ring_bits(view.observers(endpoint), me)
 
     def catch_up(self, peer: Endpoint, now: float) -> None:
         """Ask for the missed cuts: the peer that is ahead, or another member if the peer is unknown."""
-        context, mine = self._context, self.configuration
+        context, view = self._context, self.configuration
         if not context.is_known(peer) and not self.epoch.detector.expects(peer):
-            others = [endpoint for endpoint in mine.endpoints or mine.voters if endpoint != context.me]
+            others = [endpoint for endpoint in view.endpoints or view.voters if endpoint != context.me]
             if not others:
                 return
             peer = context.rng.choice(others)
-        self._catch_up.ask(peer, mine, context.node_id, now)
+        self._catch_up.ask(peer, view, context.node_id, now)

@@ -271,9 +271,9 @@ class Node:
 
     def work_obstacle(self, now: float) -> str | None:
         """Return why this cluster holds back exclusive work, or None. An embargo ends by itself."""
-        context, mine = self._context, self._context.configuration
-        if context.decide_work(now) is Rule.GATHER and mine is not None:
-            return explain_gathering(context.embargo.awaited_seeds, context.gathering.find_missing(mine))
+        context, view = self._context, self._context.configuration
+        if context.decide_work(now) is Rule.GATHER and view is not None:
+            return explain_gathering(context.embargo.awaited_seeds, context.gathering.find_missing(view))
         return self.witness_obstacle(now)
 
     def find_silent_replicas(self, now: float) -> list[Endpoint]:
@@ -291,9 +291,9 @@ class Node:
         That ends the look of an idle cluster, and the embargo of a founder that is still alone.
         """
         self._advance(now)
-        context, mine = self._context, self._context.configuration
-        is_founder = mine is not None and mine.version == 1 and context.embargo.is_first
-        if mine is not None and (is_founder or context.absence.is_looking(now)) and is_only(mine.cluster_id):
+        context, view = self._context, self._context.configuration
+        is_founder = view is not None and view.version == 1 and context.embargo.is_first
+        if view is not None and (is_founder or context.absence.is_looking(now)) and is_only(view.cluster_id):
             context.absence.end_look()
             if is_founder:
                 context.stats["embargoes_lifted"] += 1
@@ -318,17 +318,17 @@ class Node:
 
     def update_refusal(self, votes: bool | None = None) -> str | None:
         """Return the reason why :meth:`update` is not possible now, or None."""
-        mine = self._context.configuration
-        if mine is not None and mine.level < LEVEL_UPDATES:
+        view = self._context.configuration
+        if view is not None and view.level < LEVEL_UPDATES:
             return (
-                f"some members speak level {mine.level} of the protocol, which has no updates; install a "
+                f"some members speak level {view.level} of the protocol, which has no updates; install a "
                 "newer version there first"
             )
         if (
             votes is False
             and isinstance(self._parts.state, Membership)
-            and mine is not None
-            and mine.size == 1
+            and view is not None
+            and view.size == 1
         ):
             return "the only member of a cluster has to vote; let another one join first"
         return None
@@ -357,16 +357,16 @@ class Node:
         """
         self._advance(now)
         state, me = self._parts.state, self._context.me
-        if not isinstance(state, Membership) or me not in (mine := state.configuration):
+        if not isinstance(state, Membership) or me not in (view := state.configuration):
             raise StateError(f"{me} is not a member of a cluster: release the seat at a running voter")
-        seats = [seat for seat in mine.seats if seat.endpoint == endpoint]
+        seats = [seat for seat in view.seats if seat.endpoint == endpoint]
         if not seats:
-            known = ", ".join(str(seat.endpoint) for seat in mine.seats) or "none"
+            known = ", ".join(str(seat.endpoint) for seat in view.seats) or "none"
             raise StateError(f"{endpoint} has no seat; stopped voters with a seat: {known}")
-        if not mine.votes(me):
-            voters = ", ".join(str(voter) for voter in mine.voters if voter in mine)
+        if not view.votes(me):
+            voters = ", ".join(str(voter) for voter in view.voters if voter in view)
             raise StateError(f"{me} does not vote: release the seat at one of {voters}")
-        if mine.level < LEVEL_SEAT_RELEASE:
+        if view.level < LEVEL_SEAT_RELEASE:
             raise StateError("some members run a version that cannot release a seat: upgrade them first")
         if self._context.quorum_lost:
             raise StateError("releasing a seat needs a quorum: start a stopped voter, or force a new cluster")
@@ -418,8 +418,8 @@ class Node:
         evicted process could join a cluster, or when this process is leaving or was never a member.
         """
         self._advance(now)
-        context, state, mine = self._context, self._parts.state, self._context.configuration
-        if not isinstance(state, Membership | Rejoining) or state.leave is not None or mine is None:
+        context, state, view = self._context, self._parts.state, self._context.configuration
+        if not isinstance(state, Membership | Rejoining) or state.leave is not None or view is None:
             reason = (
                 f"{context.me} is not a member of a cluster, so it has no view from which to form a new one"
             )
@@ -427,9 +427,9 @@ class Node:
         elif state.forcing is None or state.forcing.follow_up:
             peers = None
             if isinstance(state, Rejoining):
-                known = dict.fromkeys((*context.seeds, *mine.endpoints, *mine.voters, *state.last_members))
+                known = dict.fromkeys((*context.seeds, *view.endpoints, *view.voters, *state.last_members))
                 peers = [peer for peer in known if peer != context.me]
-            state.forcing = Forcing(context, mine, now, peers=peers)
+            state.forcing = Forcing(context, view, now, peers=peers)
             force(self._parts, state, now)
         settle(self._parts, now)
 

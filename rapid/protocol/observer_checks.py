@@ -19,21 +19,21 @@ class ObserverChecks:
         self.is_checked: bool = False
         """Whether a member with a health check has ever probed this process."""
 
-    def on_probed(self, sender: Endpoint, mine: Configuration, *, checks: bool) -> None:
+    def on_probed(self, sender: Endpoint, view: Configuration, *, checks: bool) -> None:
         """Take a probe of this very process, which says whether its sender has a health check."""
         self.is_checked |= checks
         if checks is self._own:
             self._differing.pop(sender, None)
         # the probes of earlier releases never mention a check
-        elif (peer := mine.member(sender)) is not None and (checks or level_of(peer) >= LEVEL_CHECK_FLAGS):
+        elif (peer := view.member(sender)) is not None and (checks or level_of(peer) >= LEVEL_CHECK_FLAGS):
             self._differing[sender] = peer
 
-    def list_differing(self, mine: Configuration | None) -> tuple[Endpoint, ...]:
+    def list_differing(self, view: Configuration | None) -> tuple[Endpoint, ...]:
         """Return the present observers that differ from this member."""
-        if not self._differing or mine is None or (me := mine.member(self._me)) is None or _only_sends(me):
+        if not self._differing or view is None or (me := view.member(self._me)) is None or _only_sends(me):
             return ()
-        peers = filter(None, map(self._differing.get, sorted(set(mine.observers(self._me)))))
-        return tuple(peer.endpoint for peer in peers if mine.includes(peer) and not _only_sends(peer))
+        peers = filter(None, map(self._differing.get, sorted(set(view.observers(self._me)))))
+        return tuple(peer.endpoint for peer in peers if view.includes(peer) and not _only_sends(peer))
 
 
 def _only_sends(member: Member) -> bool:

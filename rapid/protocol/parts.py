@@ -87,11 +87,11 @@ class Parts:
         self, seeds: Sequence[Endpoint], now: float, *, expected: int = 1, deadline: float = inf
     ) -> JoinAttempt:
         """Begin an attempt to join through these seeds; see :class:`JoinAttempt`."""
-        context, mine = self.context, self.context.configuration
+        context, view = self.context, self.context.configuration
         if context.identity.wanted is not None:
             context.identity.become(replace(context.identity.wanted, node_id=context.node_id))
         # members of clusters that this process was in may admit it, although no seed names them
-        known = (*context.lineage.ids, mine.cluster_id) if mine is not None else ()
+        known = (*context.lineage.ids, view.cluster_id) if view is not None else ()
         founds = self.cluster_id is None and not context.remembers
         return JoinAttempt(
             context,
@@ -103,5 +103,5 @@ class Parts:
             cluster_id=self.cluster_id,
             deadline=deadline,
             trusted=TrustedClusters(frozenset(known), named=bool(context.outbox.cluster_name)),
-            former=None if mine is None or context.remembers else RollCall(mine),
+            former=None if view is None or context.remembers else RollCall(view),
         )

@@ -41,16 +41,16 @@ class SeatReturn:
         if self.check is None:
             self.due = now
 
-    def wake(self, mine: Configuration, now: float) -> bool:
+    def wake(self, view: Configuration, now: float) -> bool:
         """Continue the check, or ask the other voters; return whether they were asked."""
         context = self._context
-        if self.check is not None and mine.voter_count > 1 and not self.check.wake(now):
+        if self.check is not None and view.voter_count > 1 and not self.check.wake(now):
             self.due = self.check.due
             return False
         self.check, self.due = None, now + context.settings.join_attempt_timeout
-        for voter in mine.voters:
+        for voter in view.voters:
             if voter != context.me:
                 context.outbox.send(
-                    voter, ObserveRequest(context.me, self.member, mine.cluster_id, mine.version)
+                    voter, ObserveRequest(context.me, self.member, view.cluster_id, view.version)
                 )
         return True

@@ -144,25 +144,25 @@ def restore(parts: Parts, stored: DurableState, now: float) -> None:
 
     The others may have removed a member meanwhile, so its quorum is lost until a majority answers.
     """
-    context, mine = parts.context, stored.configuration
+    context, view = parts.context, stored.configuration
     context.identity.resume(stored)
-    if mine is None:
+    if view is None:
         start_join(parts, (), now)
-    elif not mine.takes_part(stored.member):
-        context.install(mine)
-        context.lineage.enter(mine.cluster_id, stored.predecessors)
+    elif not view.takes_part(stored.member):
+        context.install(view)
+        context.lineage.enter(view.cluster_id, stored.predecessors)
         start_rejoin(parts, (), now)
     else:
-        if mine.level >= LEVEL_EMPTY_UPDATES or context.identity.wanted != context.member:
-            context.restored_in = mine
+        if view.level >= LEVEL_EMPTY_UPDATES or context.identity.wanted != context.member:
+            context.restored_in = view
         if stored.recent:
             context.embargo.reset(now, recent=True)
-            parts.rivals.on_joined(mine.cluster_id, now)
+            parts.rivals.on_joined(view.cluster_id, now)
             if context.witness is None:
                 context.gathering.on_restored()
         parts.monitor.await_restarts(now)
         parts.damping.on_paused(now)
-        enter(parts, mine, stored.predecessors, now, stored=stored)
+        enter(parts, view, stored.predecessors, now, stored=stored)
 
 
 def enter(
@@ -248,11 +248,11 @@ def settle_recovery(parts: Parts, state: Membership, now: float, *, had_quorum: 
 
 def adopt_missed(parts: Parts, state: Membership) -> None:
     """Adopt this epoch's decision, if the latest answer to a request for missed cuts contains it."""
-    missed, mine = parts.catch_up.missed, state.configuration
+    missed, view = parts.catch_up.missed, state.configuration
     if missed is None:
         return
-    at = mine.version - missed.version
-    if missed.cluster_id != mine.cluster_id or not 0 <= at < len(missed.cuts):
+    at = view.version - missed.version
+    if missed.cluster_id != view.cluster_id or not 0 <= at < len(missed.cuts):
         parts.catch_up.missed = None
     elif state.epoch.agreement.adopt(missed.cuts[at]):
         parts.context.stats["cuts_caught_up"] += 1
@@ -297,25 +297,25 @@ def begin_epoch(
     joined: bool = False,
 ) -> None:
     """Switch all parts of this member to its new epoch."""
-    context, epoch, mine = parts.context, state.epoch, state.configuration
+    context, epoch, view = parts.context, state.epoch, state.configuration
     context.gossip, context.detector = epoch.gossip, epoch.detector
-    parts.replacement.on_installed(mine)
+    parts.replacement.on_installed(view)
     if parts.cluster_id is not None:
-        parts.cluster_id = mine.cluster_id  # it replaces the cluster that this process was to join
-    if context.me in mine:
+        parts.cluster_id = view.cluster_id  # it replaces the cluster that this process was to join
+    if context.me in view:
         take_view(parts, state, before, cut, now)
     else:
         keep_seat(parts, state, now)
     # voters compare their gossip by probes, and few of them are each other's subjects in a large cluster
-    compared = epoch.gossip.neighbours if epoch.votes and not mine.all_vote else ()
+    compared = epoch.gossip.neighbours if epoch.votes and not view.all_vote else ()
     # a snapshot does not tell which members are new
-    new = mine.size if cut is None else len(cut.joined)
+    new = view.size if cut is None else len(cut.joined)
     has_failed = cut is not None and not all(gone.left for gone in cut.removed)
-    parts.monitor.configure(mine, context.me, now, new, compared, after_failure=has_failed)
+    parts.monitor.configure(view, context.me, now, new, compared, after_failure=has_failed)
     parts.search.schedule(now)
     parts.join_handler.enter(None if joined else before, epoch, cut, now)
     state.follow(parts.monitor.faulty(now), now)
-    if state.leave is not None and mine.is_single:  # all others have left before, and none is left to agree
+    if state.leave is not None and view.is_single:  # all others have left before, and none is left to agree
         close(parts, Left(agreed=True), now)
         return
     state.enter(cut, now)
@@ -326,7 +326,7 @@ def begin_epoch(
         else:
             parts.join_handler.on_observe_request(request, token, now)
     for batch in parts.catch_up.take_kept():
-        if batch.cluster_id == mine.cluster_id:
+        if batch.cluster_id == view.cluster_id:
             state.on_gossip(batch, now)
 
 
@@ -334,31 +334,31 @@ def take_view(
     parts: Parts, state: Membership, before: Configuration | None, cut: Cut | None, now: float
 ) -> None:
     """Give the application the view of a configuration that this process is a member of."""
-    mine, expected = state.configuration, parts.context.options.bootstrap_expect
+    view, expected = state.configuration, parts.context.options.bootstrap_expect
     if state.seat is not None:
         state.seat = cut = None
         parts.damping.on_entered(now)
         parts.monitor.stop()  # its probes may have failed only because of its own links
     if state.timer is not None and (
-        state.timer.rejoining or is_bootstrapped(mine.size, mine.version, expected)
+        state.timer.rejoining or is_bootstrapped(view.size, view.version, expected)
     ):
         state.timer = None
-    same_cluster = before is not None and before.cluster_id == mine.cluster_id
-    skipped = mine.version - before.version - 1 if before is not None and same_cluster else 0
-    parts.context.outbox.notify(Installed(mine, cut, skipped, not state.epoch.awaits_majority))
+    same_cluster = before is not None and before.cluster_id == view.cluster_id
+    skipped = view.version - before.version - 1 if before is not None and same_cluster else 0
+    parts.context.outbox.notify(Installed(view, cut, skipped, not state.epoch.awaits_majority))
     state.report_quorum(after_view=True)
 
 
 def keep_seat(parts: Parts, state: Membership, now: float) -> None:
     """Keep voting outside the view, and ask to return. For the application this is an eviction."""
-    context, mine = parts.context, state.configuration
-    context.outbox.notify(Seated(mine))
+    context, view = parts.context, state.configuration
+    context.outbox.notify(Seated(view))
     if state.seat is not None:
         state.seat.on_installed(now)
         return
     state.seat = SeatReturn(context, now, parts.damping.draw_pause())
     state.timer = JoinTimer(context.settings, now, rejoining=True)
-    context.outbox.notify(Evicted(str(mine.cluster_id), mine.version, rejoining=True))
+    context.outbox.notify(Evicted(str(view.cluster_id), view.version, rejoining=True))
 
 
 # -- to another cluster
@@ -424,10 +424,10 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
     """Handle a configuration without this member: it has left, moved to another cluster, or was evicted."""
     context = parts.context
     if state.leave is not None:
-        mine = state.configuration
-        staying = sum(without_me.participant(voter) is not None for voter in mine.voters)
+        view = state.configuration
+        staying = sum(without_me.participant(voter) is not None for voter in view.voters)
         is_needed = (
-            context.options.durable and state.epoch.votes and 0 < staying < classic_quorum(mine.voter_count)
+            context.options.durable and state.epoch.votes and 0 < staying < classic_quorum(view.voter_count)
         )
         context.has_left |= not is_needed
         stop(parts, now)

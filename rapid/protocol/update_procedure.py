@@ -22,15 +22,15 @@ class UpdateProcedure:
         self._attempts = 0
         self.due = now
 
-    def ask(self, mine: Configuration, now: float) -> None:
+    def ask(self, view: Configuration, now: float) -> None:
         """Send the update request to the members that report it in this configuration."""
         context = self._context
         repeats = self._attempts + 1 - VOTERS_ONLY  # until then, each attempt asks other members
         self.due = now + backoff(
-            context.settings.join_attempt_timeout, repeats, longest_pause(mine, context.settings)
+            context.settings.join_attempt_timeout, repeats, longest_pause(view, context.settings)
         )
-        request = UpdateRequest(context.me, self.wanted, mine.cluster_id, mine.version)
-        for endpoint in asked(mine, context.me, self._attempts):
+        request = UpdateRequest(context.me, self.wanted, view.cluster_id, view.version)
+        for endpoint in asked(view, context.me, self._attempts):
             if endpoint != context.me:
                 context.outbox.send(endpoint, request)
         self._attempts += 1

@@ -24,51 +24,51 @@ class VoteCheck:
         self._answered_at: dict[Endpoint, float] = {}
         self._asked_since: dict[Endpoint, float] = {}
 
-    def probe(self, mine: Configuration, now: float) -> None:
-        self._asked_since = {voter: self._asked_since.get(voter, now) for voter in self._list_asked(mine)}
+    def probe(self, view: Configuration, now: float) -> None:
+        self._asked_since = {voter: self._asked_since.get(voter, now) for voter in self._list_asked(view)}
         for endpoint in self._asked_since:
-            voter = mine.participant(endpoint)
+            voter = view.participant(endpoint)
             assert voter is not None, "voters are members or seats"
             self._context.probe(voter)
 
-    def on_ack(self, mine: Configuration, ack: ProbeAck, now: float) -> None:
+    def on_ack(self, view: Configuration, ack: ProbeAck, now: float) -> None:
         if (
             ack.size
-            and ack.cluster_id == mine.cluster_id
-            and mine.takes_part(Member(ack.sender, ack.node_id))
+            and ack.cluster_id == view.cluster_id
+            and view.takes_part(Member(ack.sender, ack.node_id))
         ):
             self._answered_at[ack.sender] = now
 
-    def list_silent(self, mine: Configuration, since: float) -> list[Endpoint]:
+    def list_silent(self, view: Configuration, since: float) -> list[Endpoint]:
         """Return the probed voters that have not answered since that time."""
-        return [voter for voter in self._list_asked(mine) if self._answered_at.get(voter, -inf) < since]
+        return [voter for voter in self._list_asked(view) if self._answered_at.get(voter, -inf) < since]
 
-    def can_agree(self, mine: Configuration, now: float) -> bool:
+    def can_agree(self, view: Configuration, now: float) -> bool:
         """Return whether this voter and those that have answered lately may be a majority."""
         settings = self._context.settings
-        unheard = self.list_silent(mine, now - settings.leave_timeout)
+        unheard = self.list_silent(view, now - settings.leave_timeout)
         # a new view may bring other voters to probe, which need their time to answer
         silent = sum(self._asked_since.get(voter, now) <= now - settings.probe_timeout for voter in unheard)
-        if self._is_sample(mine):
-            return silent < len(self._list_asked(mine))
-        return mine.voter_count - silent >= classic_quorum(mine.voter_count)
+        if self._is_sample(view):
+            return silent < len(self._list_asked(view))
+        return view.voter_count - silent >= classic_quorum(view.voter_count)
 
-    def is_spare(self, mine: Configuration, leaving: Collection[Endpoint], since: float) -> bool:
+    def is_spare(self, view: Configuration, leaving: Collection[Endpoint], since: float) -> bool:
         """Return whether the quorum is far from needing this vote. In a full mesh it never is.
 
         A voter must be reported as ``leaving`` itself. Otherwise it may not know of the other leavers either.
         """
-        if not self._is_sample(mine) or self._context.me not in leaving:
+        if not self._is_sample(view) or self._context.me not in leaving:
             return False
         return (
-            len(self.list_silent(mine, since)) <= 1 and mine.count_voters(leaving) <= FEW * mine.voter_count
+            len(self.list_silent(view, since)) <= 1 and view.count_voters(leaving) <= FEW * view.voter_count
         )
 
-    def _list_asked(self, mine: Configuration) -> list[Endpoint]:
+    def _list_asked(self, view: Configuration) -> list[Endpoint]:
         me = self._context.me
-        voters, _ = gossip_neighbours(mine, me, self._context.settings.full_mesh_limit)
-        observers = mine.observers(me) if mine.all_vote and me in mine else ()
+        voters, _ = gossip_neighbours(view, me, self._context.settings.full_mesh_limit)
+        observers = view.observers(me) if view.all_vote and me in view else ()
         return [voter for voter in dict.fromkeys((*voters, *observers)) if voter != me]
 
-    def _is_sample(self, mine: Configuration) -> bool:
-        return len(self._list_asked(mine)) < mine.voter_count - 1
+    def _is_sample(self, view: Configuration) -> bool:
+        return len(self._list_asked(view)) < view.voter_count - 1

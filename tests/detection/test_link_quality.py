@@ -3,9 +3,9 @@
 import pytest
 
 from rapid.detection.link_quality import (
+    LONGEST_EXCUSE,
     MEMORY,
     MISSES,
-    PATIENCE,
     PROOF,
     RECOVERED_AFTER,
     REFUSALS,
@@ -118,14 +118,14 @@ def test_a_long_silence_a_failed_health_check_and_refusals_count_in_any_noise(fa
     miss(links, [ONE], 1)
     for _ in range(REFUSALS - 1):
         links.on_refused(ONE)
-    now = PATIENCE - 0.1
+    now = LONGEST_EXCUSE - 0.1
     assert (is_worse(links, ONE, now), links.excuses(ONE, now, 5.0)) == (False, True)
     if fault == "unhealthy":
         links.record(ONE, 2.0, answered=True, healthy=False)
     elif fault == "refusing":
         links.on_refused(ONE)
     else:
-        now = PATIENCE
+        now = LONGEST_EXCUSE
     assert (is_worse(links, ONE, now), links.excuses(ONE, now, 5.0)) == (True, False)
 
 
@@ -296,7 +296,7 @@ def test_one_good_subject_sets_apart_those_that_answer_steadily_but_late(interru
 
 @pytest.mark.parametrize("succeeds_once", [False, True])
 def test_late_answers_excuse_missed_probes_for_twice_as_long_as_silence(succeeds_once):
-    links, end = watched(1, interval=2.0), 4.0 * PATIENCE
+    links, end = watched(1, interval=2.0), 4.0 * LONGEST_EXCUSE
     miss(links, [ONE], 1)
     answer(links, [ONE], succeeds_once)
     miss(links, [ONE, OTHERS[0]], 4, at=end - 1, answer_at=end - 0.5)

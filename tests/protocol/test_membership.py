@@ -15,7 +15,7 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.epoch import audience
 from rapid.protocol.epoch.epoch import Epoch
-from rapid.protocol.membership import EARLY_WISHES_LIMIT, Membership
+from rapid.protocol.membership import EARLY_REQUESTS_LIMIT, Membership
 from rapid.protocol.messages import (
     Admitted,
     ConfigurationRequest,
@@ -238,7 +238,7 @@ def test_a_wish_is_reported_in_its_epoch_by_observers_or_on_all_rings_by_one_of_
 
 def test_only_the_newest_wishes_for_the_next_epoch_are_kept() -> None:
     insider = Insider(view_of(3))
-    for number in (1, *[2] * EARLY_WISHES_LIMIT):
+    for number in (1, *[2] * EARLY_REQUESTS_LIMIT):
         insider.hears(Leaving(at(number), insider.peer(number).node_id, HERE, 8))
     decide(insider, Cut.of())
     assert [subject.endpoint for subject, _, _ in insider.reports()] == [at(2)]
@@ -259,16 +259,16 @@ def test_a_joiner_that_gives_up_in_time_is_answered_on_its_connection() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wish", "reason"),
+    ("message", "reason"),
     [
         (Leaving(at(2), OTHER, HERE, 7), "leave_of_earlier_process"),
         (UpdateRequest(at(2), Member(at(2), OTHER), HERE, 7), "update_of_other_process"),
         (UpdateRequest(at(2), state_of(3, 1).member, HERE, 7), "update_of_other_process"),
     ],
 )
-def test_a_wish_for_another_process_is_not_reported(wish: Message, reason: str | None) -> None:
+def test_a_request_for_another_process_is_not_reported(message: Message, reason: str | None) -> None:
     insider = Insider(view_of(3))
-    insider.hears(wish)
+    insider.hears(message)
     assert insider.events(Rejected) == ([Rejected(reason, at(2))] if reason else [])
     assert insider.reports() == []
 

@@ -10,8 +10,8 @@ from rapid.protocol.epoch import convergecast
 
 
 def wards_count_as_reached(plant):
-    """A sponsor reports its wards without probing them."""
-    plant.setattr(Sponsor, "_probe", lambda sponsor, ward, now: sponsor._confirm(ward, None, now))
+    """A sponsor reports its joiners without probing them."""
+    plant.setattr(Sponsor, "_probe", lambda sponsor, entry, now: sponsor._confirm(entry, None, now))
 
 
 def broken_chains_are_not_repaired(plant):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from rapid._base.log import log
 from rapid._features.work.guard import Guard
-from rapid._features.work.job import PATIENCE, choose_handoff_timeout
+from rapid._features.work.job import ABANDON_AFTER, choose_handoff_timeout
 from rapid._features.work.state import END_BEFORE
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ class Body:
             if not watch.is_cancelled:
                 guard.stop()
                 watch.cancel()
-                seconds = max(self.duration + PATIENCE, self._cleanup_timeout or 0.0)
+                seconds = max(self.duration + ABANDON_AFTER, self._cleanup_timeout or 0.0)
                 self._limit = watch.task.get_loop().call_later(seconds, self._give_up, guard, seconds)
 
     def _review_later(self, guard: Guard, waited: float, seconds: float) -> None:
@@ -112,7 +112,7 @@ class Body:
         """
         name, waited = self._claim.name, before + seconds
         tasks = [task for task in guard.list_clean_ups() if self._waiters.get(task) != name]
-        is_overdue = self._held.stop.is_set() and waited >= self.duration + PATIENCE  # as for the body
+        is_overdue = self._held.stop.is_set() and waited >= self.duration + ABANDON_AFTER  # as for the body
         if not tasks or is_overdue or guard.is_over or not self._held.valid:
             guard.give_up(waited)
             return

@@ -18,7 +18,7 @@ MAX_RETRY_FACTOR = 32
 """The pause before a retry grows to at most this multiple of the option ``retry``."""
 HANDOFF_TIMEOUT = 10.0
 """The default ``handoff_timeout`` in seconds, unless the lease is longer."""
-PATIENCE = 30.0
+ABANDON_AFTER = 30.0
 """A timeout: the extra seconds for which the library waits for cancelled work, before it gives up on it.
 
 They come on top of the time for which the member may keep the item or the lock.

@@ -33,7 +33,7 @@ from rapid._features.work.assignment import Assignment, item_id
 from rapid._features.work.handlers import Handlers
 from rapid._features.work.handoff import HandOff
 from rapid._features.work.holders import Holders
-from rapid._features.work.job import PATIENCE
+from rapid._features.work.job import ABANDON_AFTER
 from rapid._features.work.placed_changes import Place, PlacedChanges
 from rapid._features.work.reporter import Reporter
 from rapid._features.work.state import END_BEFORE, BlockState
@@ -507,11 +507,11 @@ class Supervisor(Generic[Key]):
             self._set_retired()
         while late := [task for term in self._ending for task in term.finish()]:
             # the guard limits the wait for exclusive work
-            _, hung = await asyncio.wait(late, timeout=PATIENCE if self._job.abandons_run else None)
+            _, hung = await asyncio.wait(late, timeout=ABANDON_AFTER if self._job.abandons_run else None)
             if hung:
                 for term in self._ending:
                     for task in term.tasks:
-                        term.report_survivor(task, repr(self._job.run), 2 * self._job.grace + PATIENCE)
+                        term.report_survivor(task, repr(self._job.run), 2 * self._job.grace + ABANDON_AFTER)
                 return
 
     def _give_up_lease(self, _: object = None) -> None:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid._base.concurrency.tasks import is_being_closed, is_cancelled
 from rapid._features.work.guard import Guard
-from rapid._features.work.job import MAX_RETRY_FACTOR, PATIENCE, retry_pause
+from rapid._features.work.job import ABANDON_AFTER, MAX_RETRY_FACTOR, retry_pause
 from rapid._features.work.origin import Origin, find_origin
 from rapid._features.work.steps import Result, Task, start_task
 from rapid._member.runtime.services.clock import clock
@@ -247,7 +247,7 @@ class Term(Generic[Key]):
 
     @property
     def cancellation_timeout(self) -> float:
-        return max(self.block.job.lease, self.block.job.handoff) + PATIENCE
+        return max(self.block.job.lease, self.block.job.handoff) + ABANDON_AFTER
 
     def report_overrun(self) -> None:
         self.reporter.overran(self.item)

@@ -495,7 +495,7 @@ class MemberRun:
         return self._driver.count("failure_detectors_replaced") == 1
 
     def _handle_end(self, error: BaseException | None) -> None:
-        is_in_view = (mine := self.configuration) is not None and self.endpoint in mine and not mine.is_single
+        is_in_view = (view := self.configuration) is not None and self.endpoint in view and not view.is_single
         if self.leave_problem is not None and is_in_view and not (self._left.done() and self._left.result()):
             report_failed_leave(self.leave_problem)
         process_exit.unregister(self)

@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 
 class RunningMember(Protocol):
-    """A part of ``MemberRun``. ``use_lease``, ``release`` and ``has_stopped_work`` need the library's thread."""
+    """A part of ``MemberRun``. The lease client and the agreed values call it.
+
+    ``use_lease``, ``release`` and ``has_stopped_work`` need the library's thread.
+    """
 
     @property
     def node_id(self) -> NodeId: ...

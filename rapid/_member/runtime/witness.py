@@ -27,7 +27,7 @@ RETRY_PAUSES = (0.05, 0.1, 0.1)
 """The pauses before a look-up that has failed at once is repeated, as fractions of the interval."""
 NAMED = 5
 """The most addresses that an error names."""
-PATIENCE = 2 / 7
+LOOKUP_SHARE = 2 / 7
 """The fraction of the wait that a look-up may take. A later answer would break the series anyway."""
 SHORTEST_PAUSE = 1.0
 """Seconds between the look-ups of a process that joins, or whose listing is about to lapse."""
@@ -112,7 +112,7 @@ class WitnessedDiscovery(Discovery):
         self._shortest_timeout = timeout
         self._lapses_at = -inf
         # unlike a provider, a name cannot be asked again while its look-up hangs
-        self._names = ListedNames(max(timeout, PATIENCE * wait), self.look_up)
+        self._names = ListedNames(max(timeout, LOOKUP_SHARE * wait), self.look_up)
         self._wait = wait
         self._interval = min(wait / LOOKUPS, inf if self._platform is None else LONGEST_PAUSE)
         self._details = NO_DETAILS
@@ -180,7 +180,7 @@ class WitnessedDiscovery(Discovery):
     def _choose_timeout(self) -> float:
         """Return the seconds for a look-up. One that hangs must leave time for another before the lapse."""
         left = self._lapses_at - clock()
-        return min(PATIENCE * self._wait, 2 * left / 3 if left > 0 else inf)
+        return min(LOOKUP_SHARE * self._wait, 2 * left / 3 if left > 0 else inf)
 
     async def _describe(self) -> list[Endpoint]:
         assert self._platform is not None, "only a platform has details"
@@ -195,7 +195,7 @@ class WitnessedDiscovery(Discovery):
     async def _search_once(self, platform: Platform) -> None:
         began = clock()
         try:
-            found = await platform.find_siblings(self._me, PATIENCE * self._wait)
+            found = await platform.find_siblings(self._me, LOOKUP_SHARE * self._wait)
             self._search, self._search_error = SiblingSearch(began, found), None
         except Exception as error:
             self._stats[FAILED] += 1

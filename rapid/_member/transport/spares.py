@@ -13,7 +13,7 @@ from rapid._member.transport.outbound_stream import Dialler, OutboundStream
 from rapid.overlay.member import Endpoint
 from rapid.proto.codec import pad
 
-PATIENCE = 3
+SPARE_AFTER = 3
 """Unanswered probe messages before a spare is opened. Each probe is sent twice, so a dead connection costs
 one miss. An earlier spare would add a connection to each late answer of a busy peer."""
 
@@ -79,7 +79,7 @@ class Spares:
         if not stream.unanswered:
             stream.asked_at = now
         stream.unanswered += 1
-        patience = PATIENCE if self.tolerates_a_miss and now >= stream.wary_until else 1
+        patience = SPARE_AFTER if self.tolerates_a_miss and now >= stream.wary_until else 1
         # the time counts too, because several parts of the protocol may probe at the same moment
         has_waited = now - stream.asked_at > (patience - 0.5) * self._host.settings.probe_timeout / 2
         return stream.unanswered > patience and has_waited

@@ -20,7 +20,7 @@ from rapid.simulation import Processors, World
 EXPERIMENTS = ("bootstrap", "crash", "freeze", "bootstrap-crash")
 _STEP = 0.5
 """Virtual seconds between two updates of the progress."""
-_PATIENCE = 3
+LIMIT_FACTOR = 3
 """Simulating a step may take this many times ``--limit``, in real time."""
 
 
@@ -78,7 +78,7 @@ class Prediction:
         ]
 
     def _agree(self, moment: str) -> None:
-        world, began, patience = self.world, self.world.now, _PATIENCE * self._limit
+        world, began, patience = self.world, self.world.now, LIMIT_FACTOR * self._limit
         deadline = time.monotonic() + patience
         while not world.run_until(world.agreed, min(_STEP, self._limit)):
             passed = world.now - began

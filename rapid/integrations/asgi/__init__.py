@@ -64,7 +64,7 @@ from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Client, downloa
 from rapid.integrations.asgi.tracing import Trace, find_route
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
 from rapid.integrations.services import LoopbackCheck, find_url_host, service_url
-from rapid.overlay.member import LEVEL_0_3, LEVEL_FORWARDED_STREAMS
+from rapid.overlay.member import LEVEL_FORWARDED_STREAMS
 
 __all__ = ["ShardMiddleware", "accepts_events"]
 

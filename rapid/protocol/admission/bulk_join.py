@@ -19,7 +19,7 @@ from rapid.overlay.member import (
     NodeId,
 )
 from rapid.protocol.admission import replies
-from rapid.protocol.admission.cohort import Ward
+from rapid.protocol.admission.cohort import Entry
 from rapid.protocol.admission.crowd import Crowd
 from rapid.protocol.admission.intake import Intake
 from rapid.protocol.admission.sponsor import Sponsor
@@ -112,16 +112,16 @@ class BulkJoin:
     def withdraw(self, endpoint: Endpoint, node_id: NodeId, now: float) -> bool | None:
         """Try to drop a joiner that has given up. Return whether it may be admitted; None if unknown."""
         joiner = Member(endpoint, node_id)
-        ward = None if self._sponsor is None else self._sponsor.cohort.find(joiner)
-        if self._sponsor is None or ward is None:
+        entry = None if self._sponsor is None else self._sponsor.cohort.find(joiner)
+        if self._sponsor is None or entry is None:
             return None
-        if not self._intake.discard(endpoint) and ward.verified and ward.reached:
+        if not self._intake.discard(endpoint) and entry.verified and entry.reached:
             return True  # it was passed upstream, or reported
-        self._sponsor.forget(ward, now)
+        self._sponsor.forget(entry, now)
         return False
 
     def on_joiners(self, message: Joiners, now: float) -> None:
-        """Handle a seed's assignment of wards, its announcement, or a report of verified joiners."""
+        """Handle a seed's assignment of joiners, its announcement, or a report of verified joiners."""
         context, sender = self._context, message.sender
         sponsor = self._sponsor_for(message.cluster_id, message.version)
         joiners = tuple(filter(self._may_admit, message.members))
@@ -129,8 +129,8 @@ class BulkJoin:
             context.stats["late_joiners"] += 1
         elif not message.verified and self._epoch is None and sender == self._upstream:
             sponsor.adopt(joiners, now)
-        elif message.verified and (ward := sponsor.cohort.at(sender)) is not None:
-            sponsor.on_report(joiners, message.checked, ward, now)
+        elif message.verified and (entry := sponsor.cohort.at(sender)) is not None:
+            sponsor.on_report(joiners, message.checked, entry, now)
             self._postpone_repair(now)
         elif self._epoch is None or sender not in self._epoch.configuration:
             context.stats["late_joiners"] += 1
@@ -164,8 +164,8 @@ class BulkJoin:
         sponsor = self._sponsor
         if now >= self._repair_at:
             self._repair_at = inf
-            for ward in () if sponsor is None else sponsor.repair(now):
-                self._intake.expect(ward.member.endpoint, now)
+            for entry in () if sponsor is None else sponsor.repair(now):
+                self._intake.expect(entry.member.endpoint, now)
         if sponsor is not None:
             sponsor.wake(now)
         if now >= self._intake.due:
@@ -186,14 +186,14 @@ class BulkJoin:
             self._settle(now)
 
     def enter(self, epoch: Epoch, cut: Cut | None, now: float) -> None:
-        """Begin an epoch: pass the view on to the admitted wards, and refer the others to it."""
+        """Begin an epoch: pass the view on to the admitted joiners, and refer the others to it."""
         joined, sponsor = self._epoch is None, self._sponsor
         self._epoch, self._attempt, self._sponsor, self._followed = epoch, None, None, (None, 0)
         self._intake.interrupt()
         if joined:
             self._backlog.clear()
         if sponsor is not None:
-            self._backlog.append(partial(self._answer_ward, ward) for ward in sponsor.cohort)
+            self._backlog.append(partial(self._answer_ward, entry) for entry in sponsor.cohort)
         if joined and self.crowd.size and sponsor is None:
             self._backlog.append(self._replay(self._answer))
         if cut is None:
@@ -237,10 +237,10 @@ class BulkJoin:
 
     def _may_admit(self, joiner: Member) -> bool:
         """Return whether a joiner can do without observers. An address in use or a seat needs them."""
-        mine = None if self._epoch is None else self._epoch.configuration
+        view = None if self._epoch is None else self._epoch.configuration
         if joiner.node_id.level < LEVEL_SPONSORS or joiner.endpoint == self._context.me:
             return False
-        return mine is None or (mine.level >= LEVEL_SPONSORS and mine.participant(joiner.endpoint) is None)
+        return view is None or (view.level >= LEVEL_SPONSORS and view.participant(joiner.endpoint) is None)
 
     def _expect(self, joiner: Endpoint, now: float) -> None:
         self._intake.expect(joiner, now)
@@ -290,13 +290,13 @@ class BulkJoin:
         reply = replies.waiting(self._context, self._attempt, request.attempt, self.size)
         self._context.outbox.answer(token, request.sender, reply)
 
-    def _answer_ward(self, ward: Ward, now: float) -> None:
-        """Send the view to a ward whose sponsor cannot, or refer a ward that was not admitted."""
+    def _answer_ward(self, entry: Entry, now: float) -> None:
+        """Send the view to a joiner whose sponsor cannot, or refer a joiner that was not admitted."""
         assert self._epoch is not None, "the backlog ends with the membership"
-        context, view, joiner = self._context, self._epoch.configuration, ward.member
+        context, view, joiner = self._context, self._epoch.configuration, entry.member
         if not view.includes(joiner):
-            if ward.token is not None:
+            if entry.token is not None:
                 reply = replies.safe_to_join(context, self._epoch, joiner.endpoint, self.size)
-                context.outbox.answer(ward.token, joiner.endpoint, reply)
-        elif ward.sponsor is None or not view.includes(ward.sponsor.member):
+                context.outbox.answer(entry.token, joiner.endpoint, reply)
+        elif entry.sponsor is None or not view.includes(entry.sponsor.member):
             context.outbox.send(joiner.endpoint, Snapshot(context.me, view, context.lineage.ids))

@@ -182,24 +182,24 @@ class JoinHandler:
         """Handle phase 1 as a seed: check compatibility, then name the joiner's observers."""
         epoch, settings = self._epoch, self._context.settings
         assert epoch is not None, "only a member handles joiners"
-        mine = epoch.configuration
+        view = epoch.configuration
         # this cluster may be a forced successor of the expected one
         known = request.expected_cluster_id if request.expected_cluster_id in self._lineage.ids else None
-        if (found := replies.mismatch(request, settings, known or mine.cluster_id)) is not None:
+        if (found := replies.mismatch(request, settings, known or view.cluster_id)) is not None:
             name, theirs, ours = found
             self._outbox.reject(f"join_with_other_{name.replace(' ', '_')}", request.sender)
-            if request.sender in mine and theirs == self._context.former_cluster:
+            if request.sender in view and theirs == self._context.former_cluster:
                 return  # the two have set out for each other's cluster, and its attempt ends by itself
             detail = MISMATCH.format(name, theirs, ours)
             self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, detail, request.attempt)
             return
-        if (conflict := level_conflict(mine, Member(request.sender, request.node_id))) is not None:
+        if (conflict := level_conflict(view, Member(request.sender, request.node_id))) is not None:
             self._outbox.reject("join_with_other_level", request.sender)
             self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, conflict, request.attempt)
             return
-        held = mine.member(request.sender)
-        if mine.takes_part(Member(request.sender, request.node_id)):
-            self._outbox.answer(token, request.sender, self._snapshot(mine))
+        held = view.member(request.sender)
+        if view.takes_part(Member(request.sender, request.node_id)):
+            self._outbox.answer(token, request.sender, self._snapshot(view))
         elif held is None:
             epoch.batch.expect_more(now)
             self.bulk.on_asked(request, token, now)
@@ -211,7 +211,7 @@ class JoinHandler:
             in_use = replace(
                 self._safe_to_join(request.sender, request.attempt),
                 status=JoinStatus.ADDRESS_IN_USE,
-                old_observers=mine.observers(request.sender),
+                old_observers=view.observers(request.sender),
                 crowd=0,
             )
             self._outbox.answer(token, request.sender, in_use)
@@ -222,13 +222,13 @@ class JoinHandler:
         if epoch is None or request.cluster_id != epoch.configuration.cluster_id:
             self._outbox.reject("observe_request_for_other_cluster", request.sender)
             return
-        mine = epoch.configuration
+        view = epoch.configuration
         own = request.sender == joiner.endpoint
-        relay = request.sender in mine
-        if not own and (request.relay or (not relay and request.version <= mine.version)):
+        relay = request.sender in view
+        if not own and (request.relay or (not relay and request.version <= view.version)):
             self._outbox.reject("observe_request_for_other_process", request.sender)
             return
-        if not relay and request.version > mine.version + MAX_VERSIONS_AHEAD:
+        if not relay and request.version > view.version + MAX_VERSIONS_AHEAD:
             self._outbox.reject("observe_request_ahead", request.sender)
             return
         if not own:
@@ -236,18 +236,18 @@ class JoinHandler:
                 self._early_requests.append(request)
                 return
             token = None  # the connection is the relay's, not the joiner's
-        held = mine.member(joiner.endpoint)
-        stale = request.version < mine.version or (
-            request.version == mine.version and not request.relay and not self._rings_of(joiner, mine)
+        held = view.member(joiner.endpoint)
+        stale = request.version < view.version or (
+            request.version == view.version and not request.relay and not self._rings_of(joiner, view)
         )
         if held is not None and held.node_id == joiner.node_id:
-            self._outbox.answer(token, joiner.endpoint, self._snapshot(mine))
+            self._outbox.answer(token, joiner.endpoint, self._snapshot(view))
         elif stale and own:
             self._outbox.answer(token, joiner.endpoint, self._safe_to_join(joiner.endpoint))
         elif stale:
             # the relay will see the new epoch and refer the joiner
             self._outbox.stats["late_observe_requests"] += 1
-        elif (conflict := level_conflict(mine, joiner)) is not None:
+        elif (conflict := level_conflict(view, joiner)) is not None:
             self._outbox.reject("join_with_other_level", joiner.endpoint)
             self._refuse(token, joiner.endpoint, JoinStatus.INCOMPATIBLE, conflict)
         elif request.relay:
@@ -265,23 +265,23 @@ class JoinHandler:
             self._observe(member, request.version, token, now, None if sender == member.endpoint else sender)
             self._run_steps(self._joiner_probes.wake(now), now)
             return
-        joiner, mine = self._joiner_probes.find(member), epoch.configuration
-        rings = ring_bits(mine.subjects(member.endpoint), sender)
-        if rings and joiner is not None and joiner.reached and joiner.version == mine.version:
+        joiner, view = self._joiner_probes.find(member), epoch.configuration
+        rings = ring_bits(view.subjects(member.endpoint), sender)
+        if rings and joiner is not None and joiner.reached and joiner.version == view.version:
             self._outbox.stats["joiner_reports_delegated"] += 1
             epoch.batch.add(Alert(sender, joiner.member, Status.UP, rings), now)
 
     def _relay_request(self, request: ObserveRequest, token: Hashable | None, now: float) -> None:
         """Forward a joiner's request to its observers, which saves the joiner the connections to them."""
         assert self._epoch is not None, "only a member relays"
-        mine, joiner = self._epoch.configuration, request.member
+        view, joiner = self._epoch.configuration, request.member
         if not self._join_relay.add(
-            RelayedJoiner(joiner, request.version, token), now, forwarded=mine.size > 1
+            RelayedJoiner(joiner, request.version, token), now, forwarded=view.size > 1
         ):
             self._outbox.stats["dropped:joiner"] += 1
             return
         forwarded_request = replace(request, sender=self._me, relay=False)
-        for observer in dict.fromkeys(mine.subjects(joiner.endpoint)):
+        for observer in dict.fromkeys(view.subjects(joiner.endpoint)):
             if observer == self._me:
                 self.on_observe_request(forwarded_request, None, now)
             else:
@@ -354,17 +354,17 @@ class JoinHandler:
         """
         joiner = self._joiner_probes.find(member)
         if self._epoch is not None and joiner is not None and joiner.reason is AlertReason.EXHAUSTED:
-            mine = self._epoch.configuration
-            request = ObserveRequest(self._me, member, mine.cluster_id, joiner.version, delegates=True)
-            for observer in dict.fromkeys(mine.subjects(member.endpoint)):
+            view = self._epoch.configuration
+            request = ObserveRequest(self._me, member, view.cluster_id, joiner.version, delegates=True)
+            for observer in dict.fromkeys(view.subjects(member.endpoint)):
                 if observer != self._me:
                     self._outbox.send(observer, request)
 
-    def _rings_of(self, joiner: Member, mine: Configuration) -> int:
+    def _rings_of(self, joiner: Member, view: Configuration) -> int:
         """Return the rings on which this member reports a joiner: all, for a voter that has kept its seat."""
-        if mine.has_seat(joiner):
-            return (1 << mine.k) - 1 if mine.votes(self._me) else 0
-        return ring_bits(mine.subjects(joiner.endpoint), self._me)
+        if view.has_seat(joiner):
+            return (1 << view.k) - 1 if view.votes(self._me) else 0
+        return ring_bits(view.subjects(joiner.endpoint), self._me)
 
     def _report_unreachable(self, joiner: Joiner, reason: AlertReason) -> None:
         """Tell the joiner, or its relay, why this member does not report it."""
@@ -378,8 +378,8 @@ class JoinHandler:
         elif relay is not None:
             self._outbox.send(relay, JoinerUnreachable(self._me, member.endpoint, member.node_id, reason))
 
-    def _snapshot(self, mine: Configuration) -> Snapshot:
-        return Snapshot(self._me, mine, self._lineage.ids)
+    def _snapshot(self, view: Configuration) -> Snapshot:
+        return Snapshot(self._me, view, self._lineage.ids)
 
     def _safe_to_join(self, joiner: Endpoint, attempt: int = 0) -> JoinReply:
         assert self._epoch is not None, "only a member names observers"
@@ -401,8 +401,8 @@ class JoinHandler:
         observers: tuple[Endpoint, ...] = (),
     ) -> None:
         self._outbox.stats["joins_rejected"] += 1
-        mine = self._epoch.configuration if self._epoch is not None else None
-        cluster_id, version = (mine.cluster_id, mine.version) if mine is not None else (None, 0)
+        view = self._epoch.configuration if self._epoch is not None else None
+        cluster_id, version = (view.cluster_id, view.version) if view is not None else (None, 0)
         reply = JoinReply(
             self._me, status, cluster_id, version, observers, detail, self._context.node_id, attempt
         )

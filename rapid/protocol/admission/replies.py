@@ -28,13 +28,13 @@ def mismatch(
 
 def safe_to_join(context: Context, epoch: Epoch, joiner: Endpoint, crowd: int, attempt: int = 0) -> JoinReply:
     """Build a member's reply, which names the joiner's observers."""
-    mine = epoch.configuration
+    view = epoch.configuration
     return JoinReply(
         context.me,
         JoinStatus.SAFE_TO_JOIN,
-        mine.cluster_id,
-        mine.version,
-        mine.subjects(joiner),
+        view.cluster_id,
+        view.version,
+        view.subjects(joiner),
         "its quorum is lost" if epoch.quorum_lost else "",
         context.node_id,
         attempt,

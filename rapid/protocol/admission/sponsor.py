@@ -7,7 +7,7 @@ from math import inf
 
 from rapid.overlay import memory_size
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.protocol.admission.cohort import HEIGHT, Cohort, Ward
+from rapid.protocol.admission.cohort import HEIGHT, Cohort, Entry
 from rapid.protocol.admission.joiner_probes import (
     CheckJoiner,
     JoinerProbes,
@@ -42,7 +42,7 @@ class Sponsor:
         self._roots_at = inf
         self.verified: list[Member] = []
         self.unannounced: list[Member] = []
-        """The wards of which the caller has yet to tell the collector."""
+        """The joiners of which the caller has yet to tell the collector."""
 
     @property
     def due(self) -> float:
@@ -50,7 +50,7 @@ class Sponsor:
 
     @property
     def expects_more(self) -> bool:
-        """Whether the first probe of a ward may still be answered."""
+        """Whether the first probe of a joiner may still be answered."""
         return self._probes.expects_more
 
     def enlist(self, joiner: Member, token: Hashable | None, now: float) -> bool:
@@ -58,11 +58,11 @@ class Sponsor:
         if (known := self.cohort.find(joiner)) is not None:
             known.token = token
             return False
-        if (ward := self._add(joiner, token)) is None:
+        if (entry := self._add(joiner, token)) is None:
             return False
-        wards = [one.member for one in self.cohort.place(ward)]
-        self._context.stats["joiners_delegated"] += len(wards)
-        for message in self.messages(wards, verified=False):
+        entries = [one.member for one in self.cohort.place(entry)]
+        self._context.stats["joiners_delegated"] += len(entries)
+        for message in self.messages(entries, verified=False):
             self._context.outbox.answer(token, joiner.endpoint, message)
         for root in self.cohort.take_roots(HEIGHT):
             self._probe(root, now)
@@ -73,33 +73,33 @@ class Sponsor:
     def adopt(self, joiners: Sequence[Member], now: float) -> None:
         """Probe the joiners that a seed has assigned to this process."""
         for joiner in joiners:
-            if self.cohort.find(joiner) is None and (ward := self._add(joiner, None)) is not None:
-                self._probe(ward, now)
+            if self.cohort.find(joiner) is None and (entry := self._add(joiner, None)) is not None:
+                self._probe(entry, now)
 
-    def on_report(self, joiners: Sequence[Member], checked: bool, sponsor: Ward, now: float) -> None:
+    def on_report(self, joiners: Sequence[Member], checked: bool, sponsor: Entry, now: float) -> None:
         """Record the joiners that a sponsor has reached. One that is a seed too brings its own."""
         for joiner in joiners:
-            ward = self.cohort.at(joiner.endpoint) or self._add(joiner, None)
+            entry = self.cohort.at(joiner.endpoint) or self._add(joiner, None)
             # another node id: a newer process has asked from that address
-            if ward is None or ward is sponsor or ward.verified or ward.member.node_id != joiner.node_id:
+            if entry is None or entry is sponsor or entry.verified or entry.member.node_id != joiner.node_id:
                 continue
             if self._context.options.checks and not checked:
-                self._probe(ward, now)
+                self._probe(entry, now)
             else:
-                self._confirm(ward, sponsor, now)
+                self._confirm(entry, sponsor, now)
 
-    def repair(self, now: float) -> list[Ward]:
-        """Probe the wards whose sponsors have failed, and return them."""
+    def repair(self, now: float) -> list[Entry]:
+        """Probe the joiners whose sponsors have failed, and return them."""
         stranded = self.cohort.stranded()
-        for ward in stranded:
+        for entry in stranded:
             self._context.stats["wards_taken_over"] += 1
-            self._probe(ward, now)
+            self._probe(entry, now)
         return stranded
 
-    def forget(self, ward: Ward, now: float) -> None:
+    def forget(self, entry: Entry, now: float) -> None:
         """Stop verifying a joiner that has given up."""
-        self._probes.forget(ward.member.endpoint, ward.member.node_id, now)
-        self.cohort.exclude(ward)
+        self._probes.forget(entry.member.endpoint, entry.member.node_id, now)
+        self.cohort.exclude(entry)
 
     def messages(self, joiners: Sequence[Member], *, verified: bool) -> list[Joiners]:
         """Divide joiners into messages that each fit into one frame."""
@@ -135,19 +135,19 @@ class Sponsor:
 
     # -- helpers
 
-    def _add(self, joiner: Member, token: Hashable | None) -> Ward | None:
-        ward = self.cohort.add(joiner, token)
-        self._context.stats["dropped:joiner"] += ward is None
-        return ward
+    def _add(self, joiner: Member, token: Hashable | None) -> Entry | None:
+        entry = self.cohort.add(joiner, token)
+        self._context.stats["dropped:joiner"] += entry is None
+        return entry
 
-    def _probe(self, ward: Ward, now: float) -> None:
-        ward.sponsor, ward.reached = None, False
-        self._run_steps(self._probes.admit(ward.member, self.version, None, now) or (), now)
+    def _probe(self, entry: Entry, now: float) -> None:
+        entry.sponsor, entry.reached = None, False
+        self._run_steps(self._probes.admit(entry.member, self.version, None, now) or (), now)
 
-    def _confirm(self, ward: Ward, sponsor: Ward | None, now: float) -> None:
-        verified = self.cohort.confirm(ward, sponsor)
+    def _confirm(self, entry: Entry, sponsor: Entry | None, now: float) -> None:
+        verified = self.cohort.confirm(entry, sponsor)
         if verified and sponsor is not None:
-            self._probes.forget(ward.member.endpoint, ward.member.node_id, now)
+            self._probes.forget(entry.member.endpoint, entry.member.node_id, now)
         self.verified += (one.member for one in verified)
 
     def _run_steps(self, steps: Sequence[Step], now: float) -> None:
@@ -158,19 +158,19 @@ class Sponsor:
                     context.probe(member)
                 case CheckJoiner(member):
                     context.request_health_check(member)
-                case Verified(joiner) if (ward := self.cohort.find(joiner.member)) is not None:
-                    self._confirm(ward, None, now)
-                case Unreachable(joiner, reason) if (ward := self.cohort.find(joiner.member)) is not None:
-                    self._refuse(ward, REASONS[reason])
+                case Verified(joiner) if (entry := self.cohort.find(joiner.member)) is not None:
+                    self._confirm(entry, None, now)
+                case Unreachable(joiner, reason) if (entry := self.cohort.find(joiner.member)) is not None:
+                    self._refuse(entry, REASONS[reason])
 
-    def _refuse(self, ward: Ward, detail: str) -> None:
-        """Drop a ward that does not answer. If it has asked this process, tell it why."""
+    def _refuse(self, entry: Entry, detail: str) -> None:
+        """Drop a joiner that does not answer. If it has asked this process, tell it why."""
         context = self._context
         context.stats["joiners_unreachable"] += 1
-        if ward.verified:
+        if entry.verified:
             return
-        self.cohort.remove(ward.member.endpoint)
-        if ward.token is not None:
+        self.cohort.remove(entry.member.endpoint)
+        if entry.token is not None:
             me, where = context.me, (self.cluster_id, self.version)
             reply = JoinReply(me, JoinStatus.UNREACHABLE, *where, (me,), detail, context.node_id)
-            context.outbox.answer(ward.token, ward.member.endpoint, reply)
+            context.outbox.answer(entry.token, entry.member.endpoint, reply)

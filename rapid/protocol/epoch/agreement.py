@@ -254,10 +254,10 @@ class Agreement:
         being_removed = set(self._detector.failing)
         if self.proposal is not None:
             being_removed |= {removal.endpoint for removal in self.proposal.removed}
-        mine = self.instance.me
-        assert mine is not None, "only a voter coordinates"
+        own_index = self.instance.me
+        assert own_index is not None, "only a voter coordinates"
         indices = map(self._configuration.voter_index, being_removed)
-        return mine - sum(index is not None and index < mine for index in indices)
+        return own_index - sum(index is not None and index < own_index for index in indices)
 
     def _next_round_delay(self, now: float) -> float:
         """Seconds until the next round: staggered by position, longer after each round, with jitter."""

@@ -68,13 +68,13 @@ def notified(configuration: Configuration, cut: Cut, me: Endpoint) -> list[Endpo
     voters = voters or list(configuration.voters)
     if me not in voters:
         return []
-    mine, second = voters.index(me), (voters.index(me) - 1) % len(voters)
+    own_index, second = voters.index(me), (voters.index(me) - 1) % len(voters)
     return [
         member.endpoint
         for number, member in enumerate(configuration.members)
         if (leaves := gone.get(member.endpoint)) is not False
         and (leaves or not member.votes)
-        and (number % len(voters) == mine or (leaves and number % len(voters) == second))
+        and (number % len(voters) == own_index or (leaves and number % len(voters) == second))
     ]
 
 

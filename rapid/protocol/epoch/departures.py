@@ -100,16 +100,16 @@ class Departures:
         self._removed, self._heirs = cut.removed, heirs
 
     def _find_awaited(self, cut: Cut) -> list[Endpoint]:
-        mine = self._configuration
-        if not has_departing_voter(mine, cut):
+        view = self._configuration
+        if not has_departing_voter(view, cut):
             return []
         gone = {removal.endpoint for removal in cut.removed}
         gone.update(member.endpoint for member in cut.updated if not member.votes)
-        if mine.voter_count - mine.count_voters(gone) > FEW_STAYING:
+        if view.voter_count - view.count_voters(gone) > FEW_STAYING:
             return []
-        staying = [voter for voter in (*mine.voters, *self._heirs) if voter in mine and voter not in gone]
+        staying = [voter for voter in (*view.voters, *self._heirs) if voter in view and voter not in gone]
         # a durable voter that this cut removes as failed still counts towards the size of the quorum
-        seats = [seat.endpoint for seat in mine.seats_after(cut)]
+        seats = [seat.endpoint for seat in view.seats_after(cut)]
         silent = [voter for voter in (*staying, *seats) if voter not in (self._heard or (self._me,))]
-        voters = mine.voting_members_after(cut) + len(seats)
+        voters = view.voting_members_after(cut) + len(seats)
         return silent if voters - len(silent) < classic_quorum(max(1, voters)) else []

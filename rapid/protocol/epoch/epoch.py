@@ -225,11 +225,11 @@ class Epoch:
         """Return some of the silent voters while the quorum is lost; None otherwise."""
         if not self.quorum_lost:
             return None
-        mine, asked_before = self.configuration, now - self._settings.probe_timeout
+        view, asked_before = self.configuration, now - self._settings.probe_timeout
         silent = {voter for voter, at in self._quorum_check.silent.items() if at <= asked_before}
-        missing = sorted(voter for voter in silent.union(self.detector.failing) if mine.votes(voter))
+        missing = sorted(voter for voter in silent.union(self.detector.failing) if view.votes(voter))
         missing = [voter for voter in missing if voter != self._me]  # its observers may report it
-        needed = max(1, len(missing) - mine.voter_count + classic_quorum(mine.voter_count))
+        needed = max(1, len(missing) - view.voter_count + classic_quorum(view.voter_count))
         return VotersMissing(tuple(missing[:NAMED_VOTERS]), needed) if missing else None
 
     def informed(self, cut: Cut) -> set[Endpoint]:
@@ -479,8 +479,8 @@ class Epoch:
                 self._reinforcement.on_refusal(now)
             if source is not None and new.status in (Status.DOWN, Status.WITHDRAWN):
                 observers = self.configuration.observers(new.subject.endpoint)
-                if mine := ring_bits(observers, self._me) & new.rings:
-                    self._own.adopt(new, mine)
+                if own_rings := ring_bits(observers, self._me) & new.rings:
+                    self._own.adopt(new, own_rings)
             if self._alerted is not None:
                 for report in split_by_observer(self.configuration, new):
                     self._alerted(self.configuration, report)

@@ -61,8 +61,8 @@ class PreVote:
         """Return whether to vote for the removal of these members. Their reporters count as heard from."""
         if not (self.waits and silent):
             return True
-        mine, reached = self._configuration, self._heard.union(self._detector.list_reporters(silent))
-        return mine.count_voters(reached) >= classic_quorum(mine.voter_count)
+        view, reached = self._configuration, self._heard.union(self._detector.list_reporters(silent))
+        return view.count_voters(reached) >= classic_quorum(view.voter_count)
 
     def detect_split(self, silent: Collection[Endpoint], now: float) -> None:
         """Take it for the end of an outage if the staying members report half of the voters between them.
@@ -72,9 +72,9 @@ class PreVote:
         """
         if self._was_split or not self._is_widespread or not silent:
             return
-        mine, detector, removed = self._configuration, self._detector, set(silent)
+        view, detector, removed = self._configuration, self._detector, set(silent)
         doubted = [one for one in detector.reported if set(detector.list_reporters([one])) - removed]
-        if mine.voter_count - mine.count_voters(removed.union(doubted)) < classic_quorum(mine.voter_count):
+        if view.voter_count - view.count_voters(removed.union(doubted)) < classic_quorum(view.voter_count):
             self._was_split = True
             self._context.delays.links.end_outage(self._silent_since, now)
 
@@ -99,12 +99,12 @@ class PreVote:
 
     def review(self, now: float) -> None:
         """Begin the check among many voters once a third of them are failing, or half are reported."""
-        mine, interval = self._configuration, self._settings.probe_interval
-        if self._is_mesh or 3 * len(self._suspects) < mine.voter_count:
+        view, interval = self._configuration, self._settings.probe_interval
+        if self._is_mesh or 3 * len(self._suspects) < view.voter_count:
             return
         reported = self._detector.reported
-        failing = max(3 * mine.count_voters(self._detector.failing), 2 * mine.count_voters(reported))
-        was_widespread, self._is_widespread = self._is_widespread, failing >= mine.voter_count
+        failing = max(3 * view.count_voters(self._detector.failing), 2 * view.count_voters(reported))
+        was_widespread, self._is_widespread = self._is_widespread, failing >= view.voter_count
         if self._is_widespread and not was_widespread:
             # all observers probe within two intervals, so the remaining reports arrive by then
             self._begin(now - MISSES * interval, now + 2 * interval, now)
@@ -112,15 +112,15 @@ class PreVote:
 
     def on_heard(self, members: Collection[Endpoint], now: float) -> bool:
         """Record messages or reports from these members, and return whether they end the wait."""
-        mine, delays = self._configuration, self._context.delays
+        view, delays = self._configuration, self._context.delays
         # the monitor may not have probed its other subjects yet, so they cannot be late
         were_asked = self.waits and any(one in self._suspects or not delays.watches(one) for one in members)
         if self._is_mesh:
             self._suspects.difference_update(members)
         if not self.waits:
             return False
-        self._heard.update(filter(mine.votes, members))
-        if len(self._heard) < classic_quorum(mine.voter_count):
+        self._heard.update(filter(view.votes, members))
+        if len(self._heard) < classic_quorum(view.voter_count):
             return False
         self.due = self.deadline.due = inf
         if were_asked and now > self._asked_at + self._probe_time(now):

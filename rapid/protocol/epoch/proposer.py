@@ -91,10 +91,10 @@ class Proposer:
 
         One voter's report makes such a change stable, so each voter would otherwise propose a different cut.
         """
-        mine = self._configuration
+        view = self._configuration
         if (
-            mine.asks_voters
-            and mine.voter_count > VOTERS_TOLD
+            view.asks_voters
+            and view.voter_count > VOTERS_TOLD
             and any(alert.status in (Status.LEAVING, Status.UPDATED) for alert in alerts)
         ):
             self._delay.due = now + VOTER_WAIT * self._settings.gossip_interval

@@ -305,15 +305,15 @@ class QuorumCheck:
             return True
         if now < expires:
             return self._sync.silence and self.is_overloaded(now)
-        mine, cut = self._configuration, self._proposal
-        if len(self._answered) + 1 >= classic_quorum(mine.voter_count):
+        view, cut = self._configuration, self._proposal
+        if len(self._answered) + 1 >= classic_quorum(view.voter_count):
             return True
-        if cut is None or not cut.size or not mine.all_vote or mine.size <= SAMPLE:
+        if cut is None or not cut.size or not view.all_vote or view.size <= SAMPLE:
             return False
         # among many voters it probes only its subjects, which stand for all only if few members are failing
-        if 4 * max(len(cut.removed), self._context.failing) > mine.size:
+        if 4 * max(len(cut.removed), self._context.failing) > view.size:
             return False
-        staying = set(mine.subjects(self._context.me)).difference(removal.endpoint for removal in cut.removed)
+        staying = set(view.subjects(self._context.me)).difference(removal.endpoint for removal in cut.removed)
         return len(staying - self._answered) <= 1 < len(self._answered)
 
     def _continue_check(self, now: float) -> float:

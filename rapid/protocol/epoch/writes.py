@@ -52,20 +52,20 @@ class Writes:
 
     def offer(self, now: float) -> None:
         """Gossip this member's pending writes."""
-        context, mine = self._context, self._configuration
-        writes = context.writes.applicable(mine)
+        context, view = self._context, self._configuration
+        writes = context.writes.applicable(view)
         repeated = tuple(write for write in writes if write in self._detector.routine.writes)
         for write in writes:
             self.add(write, None, now)
         self.due = inf
-        if not writes or mine.votes(context.me):
+        if not writes or view.votes(context.me):
             return
         # only voters repair gossip by digests, so a non-voter resends its writes to each voter in turn
-        rounds, longest = self._repeats // mine.voter_count, audience.longest_pause(mine, context.settings)
+        rounds, longest = self._repeats // view.voter_count, audience.longest_pause(view, context.settings)
         self.due = now + backoff(context.settings.join_attempt_timeout, rounds, longest)
         if repeated:
-            voters = audience.rotated(mine.voters, context.me)
-            batch = GossipBatch(context.me, mine.cluster_id, mine.version, writes=repeated)
+            voters = audience.rotated(view.voters, context.me)
+            batch = GossipBatch(context.me, view.cluster_id, view.version, writes=repeated)
             context.outbox.send(voters[self._repeats % len(voters)], batch)
             self._repeats += 1
 

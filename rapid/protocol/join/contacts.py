@@ -60,7 +60,7 @@ class Contacts:
         """The address under which each seed has last answered."""
         self._twin: Endpoint | None = None
         """A seed at which another process has answered under this one's address."""
-        self._mine = {me}
+        self._own_addresses = {me}
         """The addresses at which this process has reached itself."""
         self._shared = BoundedDict[Endpoint, None](NAMED_LIMIT)
         """The seeds at which another process has answered under its own address."""
@@ -88,7 +88,7 @@ class Contacts:
     @property
     def is_first_seed(self) -> bool:
         """Whether this process is the first seed."""
-        return self.first_seed in self._mine
+        return self.first_seed in self._own_addresses
 
     @property
     def is_seed(self) -> bool:
@@ -106,7 +106,7 @@ class Contacts:
         client of the seeds must not count itself: two clients could each find a majority.
         """
         if self.lists_itself:
-            return [seed for seed in self._discovered if seed in self._mine]
+            return [seed for seed in self._discovered if seed in self._own_addresses]
         if not self._listed_by:
             return []
         listing = {self._responders.get(seed, seed) for seed in self.next_seeds} & self._listed_by.keys()
@@ -122,7 +122,7 @@ class Contacts:
     def stands_in(self) -> bool:
         """Whether all earlier seeds refuse connections, and no seed can be in a living cluster."""
         is_running = (seed for seed in self._discovered if self.answers.get(seed) is not Answer.CLOSED)
-        return next(is_running, None) in self._mine and self.answers.rule_out_members
+        return next(is_running, None) in self._own_addresses and self.answers.rule_out_members
 
     @property
     def seed_count(self) -> int:
@@ -159,13 +159,13 @@ class Contacts:
     def on_discovered(self, seeds: Sequence[Endpoint]) -> None:
         """Set the seeds for the next round."""
         self._discovered = tuple(dict.fromkeys(seeds))
-        self.next_seeds = tuple(seed for seed in self._discovered if seed not in self._mine)
+        self.next_seeds = tuple(seed for seed in self._discovered if seed not in self._own_addresses)
         self.answers.follow(self.next_seeds)
         self._responders = {seed: at for seed in self.next_seeds if (at := self._responders.get(seed))}
 
     def is_me(self, seed: Endpoint) -> None:
         """Exclude a seed that is another address of this process."""
-        self._mine.add(seed)
+        self._own_addresses.add(seed)
         self._twin = None if seed == self._twin else self._twin
         self.on_discovered(self._discovered)
 

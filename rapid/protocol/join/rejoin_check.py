@@ -28,8 +28,8 @@ FIRST_SEQUENCE = 1 << 40
 
 
 def _participants(context: Context) -> tuple[Endpoint, ...]:
-    mine = context.configuration
-    return () if mine is None else (*mine.endpoints, *(seat.endpoint for seat in mine.seats))
+    view = context.configuration
+    return () if view is None else (*view.endpoints, *(seat.endpoint for seat in view.seats))
 
 
 def rejoin_targets(context: Context, last_members: Sequence[Endpoint]) -> list[Endpoint]:
@@ -50,10 +50,10 @@ def former_members(context: Context) -> list[Endpoint]:
     return context.rng.sample(known, min(len(known), REJOIN_PEERS))
 
 
-def find_observers(context: Context, mine: Configuration) -> tuple[Endpoint, ...]:
+def find_observers(context: Context, view: Configuration) -> tuple[Endpoint, ...]:
     """Return this process's observer on each ring after its return to this view."""
     cut = Cut.of(joined=[context.member])
-    return (mine if mine.problem(cut) else mine.apply(cut)).observers(context.me)
+    return (view if view.problem(cut) else view.apply(cut)).observers(context.me)
 
 
 class RejoinCheck:
@@ -78,8 +78,8 @@ class RejoinCheck:
         self._asked: dict[int, Endpoint] = {}
         self._answers: dict[Endpoint, int] = {}
         self._prober: Endpoint | None = None
-        mine = context.configuration if context.observer_checks.is_checked else None
-        self._examiners = () if mine is None else find_observers(context, mine)
+        view = context.configuration if context.observer_checks.is_checked else None
+        self._examiners = () if view is None else find_observers(context, view)
         self._passed: dict[Endpoint, bool] = {}
         self.due = now + pause
         context.outbox.put(Discover())

@@ -198,8 +198,8 @@ class LeaseKeeper:
         return self._queries(ready)
 
     def _queries(self, endpoints: Iterable[Endpoint]) -> Sends:
-        mine = self._configuration
-        query = LeaseQuery(self._me, mine.cluster_id, mine.version, self._number, self._duration)
+        view = self._configuration
+        query = LeaseQuery(self._me, view.cluster_id, view.version, self._number, self._duration)
         return [(endpoint, query) for endpoint in endpoints]
 
     def _on_installed(self, endpoint: Endpoint) -> Sends:
@@ -230,8 +230,8 @@ class LeaseKeeper:
 
     def _answer(self, endpoint: Endpoint) -> tuple[Endpoint, Lease]:
         """Build the lease for a member's last request, with the age of the grants at that time."""
-        mine = self._configuration
+        view = self._configuration
         number, received = self._requests[endpoint]
         age = max(0.0, received - self._granted_at)
         installed = not self._not_installed
-        return endpoint, Lease(self._me, mine.cluster_id, mine.version, number, age, self.settled, installed)
+        return endpoint, Lease(self._me, view.cluster_id, view.version, number, age, self.settled, installed)

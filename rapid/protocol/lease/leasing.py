@@ -85,7 +85,7 @@ class Leasing:
 
     def receive(self, message: LeaseMessage, now: float) -> None:
         """Handle a message on the present version."""
-        context, mine = self._context, self._epoch.configuration
+        context, view = self._context, self._epoch.configuration
         match message:
             case LeaseRequest() | LeaseQuery() if message.duration != context.lease.duration:
                 context.outbox.reject("lease_of_other_duration", message.sender)
@@ -96,7 +96,7 @@ class Leasing:
                 if self._keeper is None:
                     first = context.rng.getrandbits(NUMBER_BITS)
                     self._keeper = LeaseKeeper(
-                        context.me, mine, context.lease.duration, first, context.lease.joined
+                        context.me, view, context.lease.duration, first, context.lease.joined
                     )
                 self._send_all(self._keeper.request(message.sender, number, now), now)
             case LeaseQuery(number=number):
@@ -119,7 +119,7 @@ class Leasing:
                     context.absence.end_wait()
                     context.embargo.end_gathering()  # a majority no longer waits
                 context.outbox.notify(
-                    LeaseRenewed(mine.cluster_id, mine.version, until, self._settled, self._installed)
+                    LeaseRenewed(view.cluster_id, view.version, until, self._settled, self._installed)
                 )
             case Lease():
                 self.starvation.on_lease(message)
@@ -136,18 +136,18 @@ class Leasing:
         The voter that was to send it the decision may have failed. The first keeper gets many late requests
         after each decision, and spares itself the probes.
         """
-        mine = self._epoch.configuration
-        is_retry = isinstance(message, LeaseRequest) and mine.first_voter != self._context.me
-        if is_retry and (member := mine.member(message.sender)) is not None:
+        view = self._epoch.configuration
+        is_retry = isinstance(message, LeaseRequest) and view.first_voter != self._context.me
+        if is_retry and (member := view.member(message.sender)) is not None:
             self._context.probe(member)
 
     def _grant(self, number: int, *, granted: bool, now: float) -> LeaseGrant:
         """Build the answer to a keeper's query, with this member's own request if one is nearly due."""
-        own, mine = self._context.lease, self._epoch.configuration
+        own, view = self._context.lease, self._epoch.configuration
         request = own.number(now) if self._may_lease(now) and own.is_due_soon(now) else 0
         former = max(0.0, own.former_until - now)
         return LeaseGrant(
-            self._context.me, mine.cluster_id, mine.version, number, granted, own.released, former, request
+            self._context.me, view.cluster_id, view.version, number, granted, own.released, former, request
         )
 
     def _send_all(self, messages: Sequence[tuple[Endpoint, LeaseMessage]], now: float) -> None:

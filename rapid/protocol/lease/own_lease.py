@@ -151,9 +151,9 @@ class OwnLease:
         """Start or stop renewing the lease. The application must be doing no exclusive work."""
         self.used, self._needed_since = used, now
         self.until = self.until if used else -inf
-        mine = self._configuration
-        if mine is not None:
-            self._released = mine.cluster_id, mine.version
+        view = self._configuration
+        if view is not None:
+            self._released = view.cluster_id, view.version
             self.due = now if used else inf
 
     def release(self, cluster_id: ClusterId, version: int) -> None:
@@ -163,8 +163,8 @@ class OwnLease:
     @property
     def released(self) -> bool:
         """Whether the application has released the current version, or uses no lease."""
-        mine = self._configuration
-        return not self.used or (mine is not None and self._released == (mine.cluster_id, mine.version))
+        view = self._configuration
+        return not self.used or (view is not None and self._released == (view.cluster_id, view.version))
 
     # -- requests
 
@@ -175,30 +175,30 @@ class OwnLease:
         attempt asks the next keeper, and several voters while there is a lease to save. A member that
         ``has_voted`` for a change expects no answer, and leaves the voters their time for the decision.
         """
-        mine, attempt = self._configuration, self._unanswered
-        assert mine is not None, "only a member asks for a lease"
+        view, attempt = self._configuration, self._unanswered
+        assert view is not None, "only a member asks for a lease"
         if attempt:
-            keepers = self._order_keepers(mine)
+            keepers = self._order_keepers(view)
             # the keepers before the last helpful one have probably failed
             tried = keepers.index(self._stand_in) if self._stand_in in keepers else 0
             asked = [keepers[(tried + attempt) % len(keepers)]]
         else:  # most epochs need no other, and so no sorted list
-            asked = [mine.first_voter]
-        if self._stand_in is not None and self._stand_in in mine and not attempt:
+            asked = [view.first_voter]
+        if self._stand_in is not None and self._stand_in in view and not attempt:
             asked.append(self._stand_in)
         is_urgent = (attempt and not has_voted) or now >= self._last_call
         if now < self.until and is_urgent and not self._is_congested:
-            asked += self._list_further_voters(mine, now)
-        request = LeaseRequest(self._me, mine.cluster_id, mine.version, self.number(now), self.duration)
+            asked += self._list_further_voters(view, now)
+        request = LeaseRequest(self._me, view.cluster_id, view.version, self.number(now), self.duration)
         return list(dict.fromkeys(asked)), request
 
-    def _list_further_voters(self, mine: Configuration, now: float) -> Sequence[Endpoint]:
+    def _list_further_voters(self, view: Configuration, now: float) -> Sequence[Endpoint]:
         """Return the voters to ask at once. One more than a minority is enough, since one of them lives."""
-        enough = mine.voter_count - classic_quorum(mine.voter_count) + 1
+        enough = view.voter_count - classic_quorum(view.voter_count) + 1
         most = 1 + RETRIED
         if now >= self._last_call:
             self._made_last_call, most = True, MOST_KEEPERS
-        return [one for one in self._order_keepers(mine) if mine.votes(one)][1 : min(enough, most)]
+        return [one for one in self._order_keepers(view) if view.votes(one)][1 : min(enough, most)]
 
     @property
     def _is_congested(self) -> bool:
@@ -210,7 +210,7 @@ class OwnLease:
         """When to ask many keepers at once; infinite if that has happened for this lease."""
         return inf if self._made_last_call or self._is_congested else self.until - LAST_CALL * self.duration
 
-    def _order_keepers(self, mine: Configuration) -> Sequence[Endpoint]:
+    def _order_keepers(self, view: Configuration) -> Sequence[Endpoint]:
         """Return the keepers in the order in which they are tried.
 
         The voters have the same order everywhere, which few joiners change. Neighbours without a vote come in
@@ -218,11 +218,11 @@ class OwnLease:
         """
         if self._keepers:
             return self._keepers
-        voting = sorted((member for member in mine.members if member.votes), key=lambda voter: voter.node_id)
-        first, *voters = (voter.endpoint for voter in (*voting, *mine.seats))
+        voting = sorted((member for member in view.members if member.votes), key=lambda voter: voter.node_id)
+        first, *voters = (voter.endpoint for voter in (*voting, *view.seats))
         neighbours = []
-        if not mine.all_vote and mine.level >= LEVEL_LEASE_RELAYS:
-            neighbours = [one for one in dict.fromkeys(mine.subjects(self._me)) if not mine.votes(one)]
+        if not view.all_vote and view.level >= LEVEL_LEASE_RELAYS:
+            neighbours = [one for one in dict.fromkeys(view.subjects(self._me)) if not view.votes(one)]
         self._keepers = [first, *filter(None, chain.from_iterable(zip_longest(voters, neighbours)))]
         return self._keepers
 
@@ -260,8 +260,8 @@ class OwnLease:
 
     def is_lacking(self, now: float) -> bool:
         """Return whether this member needs a lease, and has had none for the duration of one."""
-        mine = self._configuration
-        if not self.used or mine is None or mine.level < LEVEL_STARVATION:
+        view = self._configuration
+        if not self.used or view is None or view.level < LEVEL_STARVATION:
             return False
         return now > max(self.until, self._needed_since) + self.duration
 
@@ -276,23 +276,23 @@ class OwnLease:
 
     def on_answered(self, lease: Lease, now: float) -> bool:
         """Handle a keeper's answer. Return whether this member still wants it, and asked in this epoch."""
-        sent, mine = self._sent.get(lease.number), self._configuration
-        if sent is None or mine is None or not self.used:  # a leave would wait for the revived lease
+        sent, view = self._sent.get(lease.number), self._configuration
+        if sent is None or view is None or not self.used:  # a leave would wait for the revived lease
             return False
         until = sent - lease.age + at_most(self.duration)
-        if lease.sender == mine.first_voter:
+        if lease.sender == view.first_voter:
             self._stand_in = None
         # a longer lease from before a shorter duration must not stop the renewals
         is_news = until > self.until or self.until > now + self.duration
         if is_news or (self._unanswered and lease.number == self._numbers):
-            if self._unanswered and lease.sender != mine.first_voter:
+            if self._unanswered and lease.sender != view.first_voter:
                 self._stand_in = lease.sender
             self.until = max(self.until, until)
             self._unanswered, self._made_last_call = 0, False
-            self._schedule_renewal(mine, lease, until, now)
+            self._schedule_renewal(view, lease, until, now)
         return True
 
-    def _schedule_renewal(self, mine: Configuration, lease: Lease, until: float, now: float) -> None:
+    def _schedule_renewal(self, view: Configuration, lease: Lease, until: float, now: float) -> None:
         """Renew earlier after a slow answer, but less often while requests wait in a queue."""
         sent, duration = self._sent[lease.number], self.duration
         took = now - sent
@@ -301,12 +301,12 @@ class OwnLease:
         self._fastest[lease.sender] = fastest
         # a pause makes one answer slow, or several that come together
         queued = min(took, self._took, now - self._answered_at) - fastest
-        if mine.size <= FEW:  # so few requests make no queue: a member is slow, and resting would not help
+        if view.size <= FEW:  # so few requests make no queue: a member is slow, and resting would not help
             queued = 0.0
         self._rest = min(max(REST_PER_DELAY * queued, FORGET * self._rest), LONGEST_REST * duration)
         earlier = min(max(took, self._took), EARLIER * duration)
         self._took, self._answered_at, self._slowest = took, now, max(took, FORGET * self._slowest)
-        is_keeper = self._me == (self._stand_in or mine.first_voter)
+        is_keeper = self._me == (self._stand_in or view.first_voter)
         renew = RENEW_AFTER + (0 if is_keeper else SPREAD * self._rng.uniform(0.3, 0.9))
         early = until - (1 - renew) * duration - earlier
         rested = min(sent + max(self._rest, SHORTEST_REST * duration), until - LAST_CALL * duration)

@@ -48,7 +48,7 @@ class Starvation:
         return now >= deadline
 
     def try_lease(
-        self, mine: Configuration, subject: Endpoint, now: float
+        self, view: Configuration, subject: Endpoint, now: float
     ) -> list[tuple[Endpoint, LeaseRequest]]:
         """Return a request for a lease that this member will not use, unless it asks for leases anyway."""
         context = self._context
@@ -56,9 +56,9 @@ class Starvation:
             return []
         self._unanswered += self._number is not None
         self._number, self._tried_at = 1 + context.rng.getrandbits(NUMBER_BITS), now
-        keepers = [one for one in dict.fromkeys((mine.first_voter, *mine.voters)) if one != subject]
+        keepers = [one for one in dict.fromkeys((view.first_voter, *view.voters)) if one != subject]
         request = LeaseRequest(
-            context.me, mine.cluster_id, mine.version, self._number, context.lease.duration
+            context.me, view.cluster_id, view.version, self._number, context.lease.duration
         )
         return [(keepers[self._unanswered % len(keepers)], request)] if keepers else []
 

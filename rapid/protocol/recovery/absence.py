@@ -95,13 +95,13 @@ class Absence:
         """Stop waiting after a suspension, because a majority without this voter grants leases anyway."""
         self._waits_until = -inf
 
-    def follow(self, mine: Configuration, now: float) -> bool:
+    def follow(self, view: Configuration, now: float) -> bool:
         """Follow the quorum and the agreed values after an input; return whether there is a new write."""
         if self._context.quorum_lost:
             self._begin(now)
         elif self._began is not None:
             self._end(now)
-        if self._next_era is not None and mine.write_problem(self._next_era) is not None:
+        if self._next_era is not None and view.write_problem(self._next_era) is not None:
             self._withdraw_era()  # it is stored, by this member or another one
         is_new, self._is_new = self._is_new, False
         return is_new
@@ -115,21 +115,21 @@ class Absence:
         self._conclude(is_new_era=True)
         return True
 
-    def on_ack(self, ack: ProbeAck, mine: Configuration) -> None:
+    def on_ack(self, ack: ProbeAck, view: Configuration) -> None:
         """Handle the founder's answer. If it was in this cluster all the time, it has founded no other."""
         if self.due < inf and ack.sequence == self._number:
             is_same = self._founder is not None and self._founder.node_id == ack.node_id
-            self._conclude(is_new_era=not (is_same and ack.cluster_id == mine.cluster_id))
+            self._conclude(is_new_era=not (is_same and ack.cluster_id == view.cluster_id))
 
     def wake(self, now: float) -> None:
         """End the embargo if it is over, and repeat the question to the founder."""
-        context, mine = self._context, self._context.configuration
+        context, view = self._context, self._context.configuration
         was_outranked = context.embargo.is_outranked
         context.embargo.wake(now)
         if was_outranked and not context.embargo.is_outranked:
             if context.witness is not None:
                 context.witness.revoke()
-            if mine is not None and mine.votes(context.me):
+            if view is not None and view.votes(context.me):
                 self.begin_era()
         if now < self.due:
             return
@@ -140,11 +140,11 @@ class Absence:
 
     def begin_era(self) -> None:
         """Have the cluster agree that its values may be outdated. Without values nothing can be."""
-        mine = self._context.configuration
-        if mine is None or not mine.values:
+        view = self._context.configuration
+        if view is None or not view.values:
             return
         self._withdraw_era()
-        last = mine.values.get(ERA)
+        last = view.values.get(ERA)
         # all members propose the same write, so one view change serves them all
         self._next_era = Value(ERA, 1 if last is None else last.revision + 1, b"")
         self._context.writes.add(self._next_era, last)
@@ -160,9 +160,9 @@ class Absence:
             self._founder = None if address is None else context.configuration.participant(address)
 
     def _end(self, now: float) -> None:
-        context, mine, began = self._context, self._context.configuration, self._began
+        context, view, began = self._context, self._context.configuration, self._began
         self._began = None
-        if mine is None or began is None or not mine.votes(context.me):
+        if view is None or began is None or not view.votes(context.me):
             return
         embargo, address = embargo_time(context.settings), context.founder
         self._watches_until = now + embargo

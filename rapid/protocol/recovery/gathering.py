@@ -46,13 +46,13 @@ class Gathering:
         if (expected := self._context.options.bootstrap_expect) > 1:
             self._is_restored, self._context.embargo.awaited_seeds = True, expected
 
-    def follow(self, mine: Configuration) -> None:
+    def follow(self, view: Configuration) -> None:
         """End the wait if this view has enough seeds."""
         embargo, seeds = self._context.embargo, self._context.seeds
         if self._is_restored and seeds:
             embargo.awaited_seeds = min(embargo.awaited_seeds, len(seeds) // 2 + 1)
-        has_all = self._members and not self.find_missing(mine)  # a provider's list may have shrunk
-        if mine.size >= self._members and (has_all or self._count_seeds(mine) >= embargo.awaited_seeds):
+        has_all = self._members and not self.find_missing(view)  # a provider's list may have shrunk
+        if view.size >= self._members and (has_all or self._count_seeds(view) >= embargo.awaited_seeds):
             embargo.end_gathering()
 
     def on_member_heard(self, theirs: Probe | ProbeAck) -> None:
@@ -70,9 +70,9 @@ class Gathering:
         if (seed := self._asked.get(ack.sequence)) is not None:
             self._answers[seed] = ack
 
-    def identify_seeds(self, mine: Configuration) -> None:
+    def identify_seeds(self, view: Configuration) -> None:
         """Probe the seeds in the view whose present process has not answered yet."""
-        for seed in filter(None, map(mine.member, self._context.seeds)):
+        for seed in filter(None, map(view.member, self._context.seeds)):
             if (ack := self._answers.get(seed.endpoint)) is None or ack.node_id != seed.node_id:
                 self.probe(seed.endpoint)
 
@@ -80,11 +80,11 @@ class Gathering:
         """Return whether a seed has answered, and has not said that it has ``bootstrap_expect``."""
         return seed in self._answers and not self._answers[seed].elects
 
-    def find_missing(self, mine: Configuration) -> list[Endpoint]:
-        return [seed for seed in self._context.seeds if mine.participant(self._resolve(seed)) is None]
+    def find_missing(self, view: Configuration) -> list[Endpoint]:
+        return [seed for seed in self._context.seeds if view.participant(self._resolve(seed)) is None]
 
-    def _count_seeds(self, mine: Configuration) -> int:
-        found = {one for one in map(self._resolve, self._context.seeds) if mine.participant(one) is not None}
+    def _count_seeds(self, view: Configuration) -> int:
+        found = {one for one in map(self._resolve, self._context.seeds) if view.participant(one) is not None}
         return len(found | {self._context.me} if self._is_seed else found)
 
     def _resolve(self, seed: Endpoint) -> Endpoint:

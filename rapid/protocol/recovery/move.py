@@ -50,15 +50,15 @@ class Move:
     def due(self) -> float:
         return self.attempt.due if self._leave is None else min(self._repeat_at, self._leave.due)
 
-    def wake(self, mine: Configuration, now: float) -> bool:
+    def wake(self, view: Configuration, now: float) -> bool:
         """Handle expired timers; return whether to move now, without the agreement of the old cluster."""
         if self._leave is None:
             self.follow(self.attempt.wake(now))
             return False
         if now >= self._repeat_at:
-            self._leave.announce(mine, self._context.node_id)
+            self._leave.announce(view, self._context.node_id)
             self._repeat_at = now + self._context.settings.probe_timeout
-        return now >= self._leave.due or self._context.quorum_lost or mine.size == 1
+        return now >= self._leave.due or self._context.quorum_lost or view.size == 1
 
     def follow(self, outcome: Outcome | None) -> None:
         """Handle the outcome of an input to ``attempt``."""

@@ -167,13 +167,13 @@ class Rivals:
 
     def _spread(self, now: float) -> None:
         """Flood the embargo along the rings, twice a probe interval at most. Other probes repair losses."""
-        context, mine = self._context, self._context.configuration
-        assert mine is not None, "only a member has an embargo"
+        context, view = self._context, self._context.configuration
+        assert view is not None, "only a member has an embargo"
         if now < self._settles_at:  # a member does not settle in a cluster that is under an embargo
             self._settles_at = max(self._settles_at, context.embargo.until)
         if now >= self._spread_at + context.settings.probe_interval / 2 and not context.quorum_lost:
             self._spread_at = now
-            for subject in filter(None, map(mine.member, dict.fromkeys(mine.subjects(context.me)))):
+            for subject in filter(None, map(view.member, dict.fromkeys(view.subjects(context.me)))):
                 context.probe(subject)
 
     def _record(self, cluster_id: ClusterId, now: float) -> _Record:

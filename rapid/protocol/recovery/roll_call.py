@@ -27,15 +27,15 @@ class RollCall:
 
     def record(self, ack: ProbeAck) -> None:
         """Record whether a process of the configuration is present or ahead."""
-        mine, peer = self.configuration, ack.sender
-        known = mine.participant(peer)
+        view, peer = self.configuration, ack.sender
+        known = view.participant(peer)
         if known is None or known.node_id != ack.node_id:
             return
         self.present.discard(peer)
         self.ahead.pop(peer, None)
-        if ack.cluster_id == mine.cluster_id and ack.version > mine.version:
+        if ack.cluster_id == view.cluster_id and ack.version > view.version:
             self.ahead[peer] = ack.version
-        elif ack.cluster_id == mine.cluster_id:
+        elif ack.cluster_id == view.cluster_id:
             self.present.add(peer)
 
     def replaces_voter(self, peer: Endpoint, node_id: NodeId | None) -> bool:

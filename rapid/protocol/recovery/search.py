@@ -119,9 +119,9 @@ class Search:
         self._probe(targets)
 
     def _has_offers(self) -> bool:
-        mine = self._context.configuration
-        if mine is not None and mine is not self._offered[0]:
-            self._offered = mine, any(mine.summarise_metadata(_any_offers))
+        view = self._context.configuration
+        if view is not None and view is not self._offered[0]:
+            self._offered = view, any(view.summarise_metadata(_any_offers))
         return self._offered[1]
 
     @property
@@ -131,24 +131,24 @@ class Search:
 
     def _targets(self, now: float) -> list[Endpoint]:
         """Return the addresses to probe. Without a quorum, seeds in the view may have moved on as well."""
-        context, mine = self._context, self._context.configuration
-        assert mine is not None, "only a member searches"
+        context, view = self._context, self._context.configuration
+        assert view is not None, "only a member searches"
         self._contacts = {contact: until for contact, until in self._contacts.items() if now < until}
         self._evicted = {seed: until for seed, until in self._evicted.items() if now < until}
-        seeds = (seed for seed in context.seeds if context.quorum_lost or seed not in mine)
+        seeds = (seed for seed in context.seeds if context.quorum_lost or seed not in view)
         return [address for address in dict.fromkeys((*seeds, *self._contacts)) if address != context.me]
 
     def _pause(self, targets: list[Endpoint]) -> float:
-        context, mine = self._context, self._context.configuration
-        assert mine is not None, "only a member searches"
+        context, view = self._context, self._context.configuration
+        assert view is not None, "only a member searches"
         if not (targets or context.has_discovery or self.stragglers):
             return inf
-        settings, index = context.settings, mine.index(context.me)
+        settings, index = context.settings, view.index(context.me)
         is_scout = index is not None and index < SCOUTS
         is_missing = any(not self._is_idle or target not in self._evicted for target in targets)
         interval = at_most(settings.probe_interval)  # also on the slowest clock
-        if is_missing and (is_scout or context.me not in mine):
-            shared = settings.probe_timeout * max(1.0, mine.size / PROBES_PER_TIMEOUT)
+        if is_missing and (is_scout or context.me not in view):
+            shared = settings.probe_timeout * max(1.0, view.size / PROBES_PER_TIMEOUT)
             return min(shared, interval) * (0.5 + context.rng.random() / 2)
         if is_scout and not self._is_idle:
             return min(interval * (1 + context.rng.random()), self._slow_pause())

@@ -126,9 +126,9 @@ class Siblings:
         return now < self._valid_until and all(self._has_had_time(one, now) for one in unsure)
 
     def _is_competing(self, sibling: Sibling, ack: ProbeAck) -> bool:
-        mine, name = self._context.configuration, self._context.outbox.cluster_name
+        view, name = self._context.configuration, self._context.outbox.cluster_name
         is_same_service = ack.cluster_name == name and bool(name or sibling.has_same_owner)
-        return is_same_service and bool(ack.size) and (mine is None or ack.cluster_id != mine.cluster_id)
+        return is_same_service and bool(ack.size) and (view is None or ack.cluster_id != view.cluster_id)
 
     def _goes_first(self, record: _Record, ack: ProbeAck) -> bool:
         """Order two competitors by clearance, then by claim, then by age, so that exactly one waits."""

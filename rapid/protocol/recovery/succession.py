@@ -31,33 +31,33 @@ class Succession:
 
     def announce(self, peer: Endpoint, theirs: ClusterId, now: float, token: Hashable | None = None) -> None:
         """Tell a member of the cluster ``theirs`` about this one, if that was forced and may replace it."""
-        context, mine = self._context, self._context.configuration
+        context, view = self._context, self._context.configuration
         # a stranger must not make this process connect anywhere
-        if mine is None or not context.lineage.ids or (token is None and not context.is_known(peer)):
+        if view is None or not context.lineage.ids or (token is None and not context.is_known(peer)):
             return
         succeeds, introductions = context.lineage.succeeds(theirs), self._introductions.get(theirs, 0)
         if succeeds or (succeeds is None and introductions >= INTRODUCTIONS) or not self._is_due(peer, now):
             return
         self._introductions[theirs] = introductions + 1
         *earlier, replaced = context.lineage.ids
-        notice = NewClusterForced(context.me, replaced, self.replaced_version, mine, tuple(earlier))
+        notice = NewClusterForced(context.me, replaced, self.replaced_version, view, tuple(earlier))
         context.outbox.answer(token, peer, notice)
 
     def is_unrelated(self, theirs: ClusterId) -> bool:
         """Return whether a cluster has had all its introductions, and has not answered as a sibling."""
         return self._introductions.get(theirs, 0) >= INTRODUCTIONS or not self._context.lineage.ids
 
-    def accepts(self, notice: NewClusterForced, mine: Configuration, now: float) -> bool:
+    def accepts(self, notice: NewClusterForced, view: Configuration, now: float) -> bool:
         """Return whether the cluster of a notice replaces this member's own."""
         context, theirs = self._context, notice.configuration
-        if theirs.cluster_id == mine.cluster_id:
+        if theirs.cluster_id == view.cluster_id:
             context.stats["late_new_clusters"] += 1
             return False
-        if (problem := _contradiction(notice, mine)) is not None:
+        if (problem := _contradiction(notice, view)) is not None:
             context.outbox.reject(problem, notice.sender)
             return False
         predecessors = (*notice.predecessors, notice.cluster_id)
-        succeeds = context.lineage.compare(mine.cluster_id, theirs.cluster_id, predecessors)
+        succeeds = context.lineage.compare(view.cluster_id, theirs.cluster_id, predecessors)
         if succeeds is None:
             context.outbox.reject("unrelated_new_cluster", notice.sender)
         elif not succeeds:
@@ -74,14 +74,14 @@ class Succession:
         return True
 
 
-def _contradiction(notice: NewClusterForced, mine: Configuration) -> str | None:
+def _contradiction(notice: NewClusterForced, view: Configuration) -> str | None:
     """Return why a notice is not plausible, as the name of a counter; None when it is."""
     theirs = notice.configuration
     if theirs.version <= notice.version:
         return "new_cluster_goes_back"
-    if theirs.version > mine.version + VERSIONS_AHEAD:
+    if theirs.version > view.version + VERSIONS_AHEAD:
         return "implausible_version"
-    replaces_mine = (notice.cluster_id, notice.version) == (mine.cluster_id, mine.version)
-    if replaces_mine and theirs.version == mine.version + 1 and not all(map(mine.takes_part, theirs.members)):
+    replaces_mine = (notice.cluster_id, notice.version) == (view.cluster_id, view.version)
+    if replaces_mine and theirs.version == view.version + 1 and not all(map(view.takes_part, theirs.members)):
         return "new_cluster_with_strangers"
     return None

@@ -217,11 +217,11 @@ class Witness:
 
     def on_entered(self, before: Configuration | None, now: float) -> None:
         """Begin in another cluster, or anew after an eviction. ``before`` is the last configuration."""
-        mine = self._context.configuration
-        assert mine is not None, "it has entered a cluster"
-        if before is not None and before.cluster_id != mine.cluster_id:
+        view = self._context.configuration
+        assert view is not None, "it has entered a cluster"
+        if before is not None and before.cluster_id != view.cluster_id:
             self._report_recovery(before)
-        self._is_cleared, self._may_resume = self._is_vouched(mine, now), False
+        self._is_cleared, self._may_resume = self._is_vouched(view, now), False
 
     def revoke(self) -> None:
         """End the clearance, because another cluster may have been cleared meanwhile."""
@@ -254,29 +254,29 @@ class Witness:
         self.siblings.forget_answers()
 
     def _choose_targets(self, now: float) -> list[Endpoint]:
-        context, listing, mine = self._context, self._listing, self._context.configuration
+        context, listing, view = self._context, self._listing, self._context.configuration
         if not self.is_listed(now):
             return []
         others = [address for address in listing.recent if address != context.me]
-        if mine is not None and (context.quorum_lost or context.gossip is None):
-            return [one for one in dict.fromkeys((*others, *mine.voters)) if one != context.me]
-        if self._is_cleared and mine is not None:
+        if view is not None and (context.quorum_lost or context.gossip is None):
+            return [one for one in dict.fromkeys((*others, *view.voters)) if one != context.me]
+        if self._is_cleared and view is not None:
             return self._find_outsiders(now)
-        if len(others) <= ASKED_FOR_CLEARANCE or (mine is not None and listing.is_informed):
+        if len(others) <= ASKED_FOR_CLEARANCE or (view is not None and listing.is_informed):
             return others
         return context.rng.sample(others, ASKED_FOR_CLEARANCE)
 
     def _find_outsiders(self, now: float) -> list[Endpoint]:
         """Return some listed addresses that are not in the view, and have shown no life for a whole wait."""
-        mine, horizon = self._context.configuration, now - self._listing.wait
-        others = (one for one in self._listing.addresses if mine is not None and one not in mine)
+        view, horizon = self._context.configuration, now - self._listing.wait
+        others = (one for one in self._listing.addresses if view is not None and one not in view)
         return [one for one in others if self._accounted_at.get(one, -inf) < horizon][:ASKED_FOR_CLEARANCE]
 
     def _seek_clearance(self, now: float) -> None:
-        context, mine = self._context, self._context.configuration
-        if self._is_cleared or mine is None or context.gossip is None or context.embargo.is_outranked:
+        context, view = self._context, self._context.configuration
+        if self._is_cleared or view is None or context.gossip is None or context.embargo.is_outranked:
             return
-        if self._is_vouched(mine, now):
+        if self._is_vouched(view, now):
             self._is_cleared = True
         elif self.siblings.find_rivals(now):
             self._may_resume = False
@@ -288,8 +288,8 @@ class Witness:
             self._is_cleared = True
             context.absence.begin_era()  # another cluster may have come and gone
 
-    def _is_vouched(self, mine: Configuration, now: float) -> bool:
-        return self._is_fresh(self._vouched.get(mine.cluster_id, -inf), now)
+    def _is_vouched(self, view: Configuration, now: float) -> bool:
+        return self._is_fresh(self._vouched.get(view.cluster_id, -inf), now)
 
     def _is_fresh(self, asked_at: float, now: float) -> bool:
         """Return whether answers are younger than any embargo that has ended since."""
@@ -305,17 +305,17 @@ class Witness:
         return [address for address in silent if self._refused_at.get(address, -inf) < horizon]
 
     def _finds_end(self, now: float) -> bool:
-        context, mine = self._context, self._context.configuration
-        if mine is None or not self._is_complete(now):
+        context, view = self._context, self._context.configuration
+        if view is None or not self._is_complete(now):
             return False
         if context.gossip is None:  # it is evicted, and does not know the present voters
             return now >= self._quorum_seen_at + self._listing.wait
         if not context.quorum_lost:
             return False
-        if any(_has_quorum(ack) and ack.cluster_id == mine.cluster_id for ack in self._answers.values()):
+        if any(_has_quorum(ack) and ack.cluster_id == view.cluster_id for ack in self._answers.values()):
             return False  # only this member is behind
-        ended = sum(self._is_gone(voter, now) for voter in mine.members if voter.votes)
-        return ended > mine.voter_count - classic_quorum(mine.voter_count)
+        ended = sum(self._is_gone(voter, now) for voter in view.members if voter.votes)
+        return ended > view.voter_count - classic_quorum(view.voter_count)
 
     def _is_gone(self, voter: Member, now: float) -> bool:
         if is_durable(voter):

@@ -89,10 +89,10 @@ def on_joiners(parts: Parts, state: State, message: Joiners, token: Token, now: 
 def on_configuration_request(
     parts: Parts, state: State, request: ConfigurationRequest, token: Token, now: float
 ) -> None:
-    if (mine := parts.context.configuration) is None:
+    if (view := parts.context.configuration) is None:
         parts.context.outbox.reject("request_for_other_cluster", request.sender)
     else:
-        parts.catch_up.answer(request, mine, token, now)
+        parts.catch_up.answer(request, view, token, now)
 
 
 def on_other_name(parts: Parts, state: State, message: Named, token: Token, now: float) -> None:

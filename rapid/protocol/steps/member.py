@@ -104,8 +104,8 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
 
 def compare(parts: Parts, state: Membership, theirs: Probe | ProbeAck, token: Token, now: float) -> bool:
     """Return whether the peer is in the same epoch. If it is ahead, ask it for the missed cuts."""
-    mine, peer = state.configuration, theirs.sender
-    if theirs.cluster_id != mine.cluster_id:
+    view, peer = state.configuration, theirs.sender
+    if theirs.cluster_id != view.cluster_id:
         if theirs.cluster_id is not None and theirs.size:
             as_seed = isinstance(theirs, Probe) and theirs.target == ANY_NODE
             on_other_cluster(parts, state, peer, ClusterSummary.of(theirs), token, now, as_seed=as_seed)
@@ -114,13 +114,13 @@ def compare(parts: Parts, state: Membership, theirs: Probe | ProbeAck, token: To
         return False
     if theirs.size and parts.search.stragglers:
         parts.search.stragglers.pop(peer, None)
-    if theirs.embargo is not None and mine.participant(peer) is not None:
+    if theirs.embargo is not None and view.participant(peer) is not None:
         parts.rivals.on_notice(theirs.embargo, now)
-    if parts.context.embargo.awaited_seeds and peer in mine:
+    if parts.context.embargo.awaited_seeds and peer in view:
         parts.context.gathering.on_member_heard(theirs)
-    if mine.version < theirs.version <= mine.version + acceptance.VERSIONS_AHEAD:
+    if view.version < theirs.version <= view.version + acceptance.VERSIONS_AHEAD:
         state.catch_up(peer, now)
-    return theirs.version == mine.version and bool(theirs.size)
+    return theirs.version == view.version and bool(theirs.size)
 
 
 # -- other clusters
@@ -201,10 +201,10 @@ def on_arrival(parts: Parts, state: Membership, move: Move, snapshot: Snapshot, 
 
 
 def on_snapshot(parts: Parts, state: Membership, snapshot: Snapshot, token: Token, now: float) -> None:
-    theirs, mine, move = snapshot.configuration, state.configuration, state.move
+    theirs, view, move = snapshot.configuration, state.configuration, state.move
     if move is not None and move.arrival is None and move.is_admitted_by(theirs):
         on_arrival(parts, state, move, snapshot, now)
-    elif theirs.cluster_id == mine.cluster_id and theirs.version > mine.version:
+    elif theirs.cluster_id == view.cluster_id and theirs.version > view.version:
         parts.context.stats["snapshots_installed"] += 1
         install(parts, state, theirs, None, now)
         on_version_seen(parts, snapshot.sender, theirs.version, now)

@@ -15,7 +15,7 @@ from rapid.simulation.world import World
 class Crowds(RandomWorld):
     """A crowd joins through a few seeds, which are members already or start with it.
 
-    Some joiners fail just when they report their wards or pass the view on. Later, some members crash,
+    Some joiners fail just when they report their joiners or pass the view on. Later, some members crash,
     perhaps while a second crowd joins. Every process that is left has to be in the one cluster.
     """
 

@@ -42,7 +42,7 @@ THRESHOLDS = (
     Threshold("FEW_MEMBERS", (routine_changes,), 2),
     Threshold("FEW", (own_lease,), 2),
     Threshold("STAGGERED_COORDINATORS", (agreement,), 1),
-    Threshold("WARDS", (cohort,), 2),
+    Threshold("FANOUT", (cohort,), 2),
     Threshold("CROWD", (crowd,), 1),
     Threshold("SAMPLE", (random_sync, quorum_check), 6),
     Threshold("MOST_KEEPERS", (own_lease,), 3),

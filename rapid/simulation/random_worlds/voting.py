@@ -14,7 +14,7 @@ from rapid.simulation.random_worlds.checks import unsettled
 from rapid.simulation.random_worlds.random_faults import RandomFaults
 
 
-class Wish(NamedTuple):
+class UpdateGoal(NamedTuple):
     """An application's last requested update, and its time."""
 
     metadata: dict[str, str]
@@ -33,7 +33,7 @@ class Voting(RandomFaults):
 
     def populate(self) -> list[Endpoint]:
         rng, world = self.rng, self.world
-        self.wishes: dict[Process, Wish] = {}
+        self.goals: dict[Process, UpdateGoal] = {}
         self.updates = 0
         self.requests: list[UpdateRequest] = []
         self.share = rng.choice((0.0, 0.5, 1.0))
@@ -87,9 +87,11 @@ class Voting(RandomFaults):
 
     # -- updates
 
-    def wish_of(self, process: Process) -> Wish:
+    def goal_of(self, process: Process) -> UpdateGoal:
         host = process.host
-        return self.wishes.get(process) or Wish(dict(host.metadata or {}), host.options.get("votes", True))
+        return self.goals.get(process) or UpdateGoal(
+            dict(host.metadata or {}), host.options.get("votes", True)
+        )
 
     def update(self, member: Endpoint, votes: bool | None = None) -> None:
         """Change the vote of a member, its metadata, or both."""
@@ -98,10 +100,10 @@ class Voting(RandomFaults):
         node = process.node
         if not process.live or node.is_leaving or node.update_refusal(votes) is not None:
             return
-        before = self.wish_of(process)
+        before = self.goal_of(process)
         self.updates += 1
         metadata = {"update": str(self.updates)} if votes is None or rng.random() < 0.3 else None
-        self.wishes[process] = Wish(
+        self.goals[process] = UpdateGoal(
             before.metadata if metadata is None else metadata,
             before.votes if votes is None else votes,
             world.now,
@@ -133,7 +135,7 @@ class Voting(RandomFaults):
             self.world.inject(member, request)
 
     def votes(self, member: Endpoint) -> bool:
-        return self.wish_of(self.world.processes_of(member)[-1]).votes
+        return self.goal_of(self.world.processes_of(member)[-1]).votes
 
     def lose_fleet(self) -> None:
         """Crash half of the members without a vote at once, or all of them."""
@@ -149,11 +151,11 @@ class Voting(RandomFaults):
             view = process.membership
             if view is None or not self.world.has_quorum(view):
                 continue
-            member, wish = view.member(process.host.endpoint), self.wish_of(process)
-            if member is None or dict(member.metadata) != wish.metadata:
-                return f"{process} asked for {wish.metadata} at {wish.at}, and v{view.version} has {member}"
-            if member.votes is not wish.votes and not (member.votes and was_only_voter(process, member)):
-                return f"{process} asked at {wish.at} for votes={wish.votes}, and v{view.version} has not"
+            member, goal = view.member(process.host.endpoint), self.goal_of(process)
+            if member is None or dict(member.metadata) != goal.metadata:
+                return f"{process} asked for {goal.metadata} at {goal.at}, and v{view.version} has {member}"
+            if member.votes is not goal.votes and not (member.votes and was_only_voter(process, member)):
+                return f"{process} asked at {goal.at} for votes={goal.votes}, and v{view.version} has not"
         return None
 
 

@@ -8,7 +8,7 @@ from importlib import import_module
 import pytest
 
 import rapid
-from rapid._features.work.job import PATIENCE
+from rapid._features.work.job import ABANDON_AFTER
 from rapid.testing import virtual
 from tests.support.waiting import until
 from tests.virtual.worlds.bodies import wait_for_of_3_11
@@ -309,7 +309,7 @@ async def test_a_context_of_locks_exits_although_a_body_goes_on(network, body):
                 network.spawn(first, hold())
                 await network.until(lambda: held)
                 began = network.now
-            assert network.now - began > PATIENCE
+            assert network.now - began > ABANDON_AFTER
             assert not held[0].valid
             steps = stubborn.steps
             async with others.hold("x", timeout=10):
@@ -348,7 +348,7 @@ async def test_a_block_exits_although_its_work_goes_on(network, kind, helper, pl
     try:
         await network.until(lambda: began)
         block.cancel()
-        assert (await asyncio.wait([block], timeout=PATIENCE))[1], "a slow clean-up gets its time"
+        assert (await asyncio.wait([block], timeout=ABANDON_AFTER))[1], "a slow clean-up gets its time"
         assert (await asyncio.wait([block], timeout=60))[0]
         assert any(helper.__name__ in one["waits_at"] for one in find_warnings(network, "has not ended"))
         assert member.stats["exclusive_overruns"]

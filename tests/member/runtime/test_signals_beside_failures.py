@@ -94,7 +94,7 @@ def test_a_second_signal_ends_the_stay(style, number):
 @pytest.mark.parametrize("kind", ["schedule", "singleton", "locks"])
 def test_a_context_ends_while_its_job_hangs(kind, monkeypatch):
     for module in ("term", "supervisor", "job"):
-        monkeypatch.setattr(f"rapid._features.work.{module}.PATIENCE", 0.1)
+        monkeypatch.setattr(f"rapid._features.work.{module}.ABANDON_AFTER", 0.1)
     began, released, ended = (threading.Event() for _ in range(3))
 
     def hang(first, second):

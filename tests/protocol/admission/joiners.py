@@ -18,5 +18,5 @@ def request(number, life=0):
     return JoinRequest(member.endpoint, member.node_id, PROTOCOL_VERSION, 10, 9, 3)
 
 
-def numbers(wards):
-    return [ward.member.endpoint.port for ward in wards]
+def numbers(entries):
+    return [entry.member.endpoint.port for entry in entries]

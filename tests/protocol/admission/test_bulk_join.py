@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from rapid.protocol.admission.cohort import WARDS
+from rapid.protocol.admission.cohort import FANOUT
 from rapid.protocol.messages import Decided, Joiners, JoinRequest, Probe, Snapshot
 from rapid.protocol.outputs import JoinFailed
 from rapid.settings import Settings
@@ -53,8 +53,8 @@ def test_nobody_probes_or_serves_more_than_a_few_joiners(seeds, running):
     world.start()
     world.expect_agreement(5.0)
     assert [size for size in sizes(world) if size > 3] == [200]
-    assert max(sent[Snapshot].values()) <= 3 * WARDS
-    assert max(sent[Probe].values()) <= 5 * WARDS
+    assert max(sent[Snapshot].values()) <= 3 * FANOUT
+    assert max(sent[Probe].values()) <= 5 * FANOUT
 
 
 def test_the_seeds_share_the_joiners():
@@ -73,7 +73,7 @@ def test_the_wards_of_a_silent_sponsor_join_in_the_same_view():
     assert world.run_until(lambda: len(sizes(world)) > 1, 2.0)
     assert sizes(world) == [1, 59]
     assert found[0] not in world.view_of(FOUNDER)
-    assert world.stats()["wards_taken_over"] == WARDS
+    assert world.stats()["wards_taken_over"] == FANOUT
 
 
 def test_the_wards_of_a_sponsor_that_fails_with_the_view_get_it_from_their_observers():

@@ -13,7 +13,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_6, LEVEL_0_7, ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.bulk_join import AT_ONCE, BulkJoin
-from rapid.protocol.admission.cohort import WARDS
+from rapid.protocol.admission.cohort import FANOUT
 from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.messages import Joiners, JoinReply, JoinStatus, ObserveRequest, Probe, Snapshot
 from rapid.protocol.outputs import Reply, Send
@@ -222,16 +222,16 @@ def test_a_reported_joiner_at_the_address_of_a_member_is_not_admitted():
 
 def test_wards_are_taken_over_only_after_a_quiet_time():
     process = Process(LAST, crowd=MANY)
-    for number in range(WARDS + 1):
+    for number in range(FANOUT + 1):
         process.enlist(joiner(number))
     process.run(1.06)
-    assert process.probed() == [WARDS]
-    process.answer(WARDS)
-    process.tell(joiner(WARDS), 0, now=1.15)
+    assert process.probed() == [FANOUT]
+    process.answer(FANOUT)
+    process.tell(joiner(FANOUT), 0, now=1.15)
     process.run(1.35)
     assert process.stats["wards_taken_over"] == 0
     process.run(1.36)
-    assert process.stats["wards_taken_over"] == WARDS - 1
+    assert process.stats["wards_taken_over"] == FANOUT - 1
 
 
 def test_a_ward_needs_the_health_check_of_the_member_or_of_its_sponsor():

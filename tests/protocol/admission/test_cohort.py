@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rapid.overlay import memory_size
-from rapid.protocol.admission.cohort import HEIGHT, WARDS, Cohort
+from rapid.protocol.admission.cohort import FANOUT, HEIGHT, Cohort
 
 from .joiners import joiner, numbers
 
@@ -14,20 +14,20 @@ def cohort_of(count):
 
 
 def test_a_newcomer_sponsors_eight_earlier_joiners():
-    cohort, *wards = cohort_of(WARDS + 2)
-    assigned = [numbers(cohort.place(ward)) for ward in wards]
-    assert assigned == [[]] * WARDS + [list(range(WARDS)), []]
-    assert [ward.sponsor for ward in wards] == [wards[WARDS]] * WARDS + [None, None]
-    assert numbers(cohort.take_roots(1)) == [WARDS]
-    assert numbers(cohort.take_roots()) == [WARDS + 1]
+    cohort, *entries = cohort_of(FANOUT + 2)
+    assigned = [numbers(cohort.place(entry)) for entry in entries]
+    assert assigned == [[]] * FANOUT + [list(range(FANOUT)), []]
+    assert [entry.sponsor for entry in entries] == [entries[FANOUT]] * FANOUT + [None, None]
+    assert numbers(cohort.take_roots(1)) == [FANOUT]
+    assert numbers(cohort.take_roots()) == [FANOUT + 1]
     assert cohort.take_roots() == []
 
 
 def test_a_tree_is_complete_with_585_joiners():
-    cohort, *wards = cohort_of(1200)
+    cohort, *entries = cohort_of(1200)
     complete = []
-    for ward in wards:
-        assert len(cohort.place(ward)) in (0, WARDS)
+    for entry in entries:
+        assert len(cohort.place(entry)) in (0, FANOUT)
         complete += cohort.take_roots(HEIGHT)
     assert numbers(complete) == [584, 1169]
 
@@ -37,7 +37,7 @@ def test_a_chain_is_verified_when_its_root_is():
     silent.sponsor = middle
     assert cohort.confirm(leaf, middle) == cohort.confirm(middle, root) == []
     assert cohort.confirm(root, None) == [root, middle, leaf]
-    assert [ward.verified for ward in cohort] == [True, True, True, False]
+    assert [entry.verified for entry in cohort] == [True, True, True, False]
     assert cohort.confirm(silent, middle) == [silent]
     assert cohort.confirm(silent, None) == [], "each is verified once"
 
@@ -45,16 +45,16 @@ def test_a_chain_is_verified_when_its_root_is():
 def test_joiners_that_vouch_for_each_other_are_not_verified():
     cohort, one, other = cohort_of(2)
     assert cohort.confirm(one, other) == cohort.confirm(other, one) == cohort.confirm(one, other) == []
-    assert other.wards == [one], "a repeated report takes no memory"
+    assert other.children == [one], "a repeated report takes no memory"
     assert cohort.confirm(one, None) == [one, other]
 
 
 def test_a_ward_follows_its_latest_sponsor():
-    cohort, first, second, ward = cohort_of(3)
-    cohort.confirm(ward, first)
-    cohort.confirm(ward, second)
+    cohort, first, second, entry = cohort_of(3)
+    cohort.confirm(entry, first)
+    cohort.confirm(entry, second)
     assert cohort.confirm(first, None) == [first]
-    assert cohort.confirm(second, None) == [second, ward]
+    assert cohort.confirm(second, None) == [second, entry]
 
 
 def test_a_ward_that_gave_up_or_was_replaced_is_never_verified():
@@ -75,14 +75,14 @@ def test_a_ward_that_gave_up_or_was_replaced_is_never_verified():
 def test_only_the_wards_at_a_break_are_stranded():
     cohort, root, unreported, below, orphan, gone, linked, deep = cohort_of(7)
     unreported.sponsor = root
-    for ward, sponsor in (
+    for entry, sponsor in (
         (below, unreported),
         (gone, below),
         (orphan, gone),
         (linked, below),
         (deep, linked),
     ):
-        cohort.confirm(ward, sponsor)
+        cohort.confirm(entry, sponsor)
     cohort.remove(gone.member.endpoint)
     assert cohort.stranded() == [unreported, below, orphan]
 

@@ -61,7 +61,7 @@ def crowded():
 
 
 def verify_ward(node):
-    """Let the ward answer its probe, and return the node's messages after that."""
+    """Let the joiner answer its probe, and return the node's messages after that."""
     [probe] = run(node, 0.06)
     assert (probe.to, type(probe.message)) == (WARD.endpoint, Probe)
     node.receive(ProbeAck(WARD.endpoint, WARD.node_id, probe.message.sequence, None, 0, 0), 0.06)
@@ -85,12 +85,12 @@ def test_a_joiner_verifies_an_assigned_ward_and_passes_the_first_view_on():
 
 def test_a_seed_verifies_the_joiners_of_its_crowd_for_the_cluster_that_it_has_asked():
     node = crowded()
-    node.receive(ASKED, 0.0, "ward")
+    node.receive(ASKED, 0.0, "entry")
     assert verify_ward(node) == REPORT
 
 
 @pytest.mark.parametrize("change", [{"relay": False}, {"sender": FOUNDER.endpoint}])
 def test_other_requests_to_observe_wait_until_it_is_a_member(change):
     node = crowded()
-    node.receive(replace(ASKED, **change), 0.0, "ward")
+    node.receive(replace(ASKED, **change), 0.0, "entry")
     assert run(node, 0.1) == []

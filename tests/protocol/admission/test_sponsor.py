@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.protocol.admission.cohort import WARDS, Cohort
+from rapid.protocol.admission.cohort import FANOUT, Cohort
 from rapid.protocol.admission.sponsor import Sponsor
 from rapid.protocol.messages import JOINERS_LIMIT, Joiners, JoinReply, JoinStatus, Probe
 from rapid.protocol.outputs import HealthCheckRequest, Reply, Send
@@ -36,8 +36,8 @@ class Seed:
         self.sponsor.on_answered(joiner(number).endpoint, joiner(number).node_id, now)
 
     def report(self, sponsor, reached, *, checked=False):
-        ward = self.sponsor.cohort.find(joiner(sponsor))
-        self.sponsor.on_report(reached, checked, ward, 1.1)
+        entry = self.sponsor.cohort.find(joiner(sponsor))
+        self.sponsor.on_report(reached, checked, entry, 1.1)
 
     def run(self):
         while self.sponsor.due < inf:
@@ -45,16 +45,16 @@ class Seed:
 
 
 def test_only_the_root_is_probed_and_its_report_verifies_the_others():
-    seed, wards = Seed(WARDS + 1), tuple(map(joiner, range(WARDS)))
-    assert seed.drain() == [Reply(f"to {WARDS}", Joiners(ME, CLUSTER, 7, wards, False, False))]
-    assert (seed.stats["joiners_delegated"], seed.sponsor.due) == (WARDS, 1.02)
+    seed, entries = Seed(FANOUT + 1), tuple(map(joiner, range(FANOUT)))
+    assert seed.drain() == [Reply(f"to {FANOUT}", Joiners(ME, CLUSTER, 7, entries, False, False))]
+    assert (seed.stats["joiners_delegated"], seed.sponsor.due) == (FANOUT, 1.02)
     seed.sponsor.wake(1.05)
-    assert seed.probed() == [WARDS]
-    seed.report(WARDS, wards)
+    assert seed.probed() == [FANOUT]
+    seed.report(FANOUT, entries)
     assert (seed.sponsor.verified, seed.sponsor.expects_more) == ([], True)
-    seed.answer(WARDS)
-    seed.report(WARDS, wards)
-    assert seed.sponsor.verified == [joiner(WARDS), *wards]
+    seed.answer(FANOUT)
+    seed.report(FANOUT, entries)
+    assert seed.sponsor.verified == [joiner(FANOUT), *entries]
 
 
 def test_the_root_of_a_complete_tree_is_probed_at_once():
@@ -95,15 +95,15 @@ def test_a_seed_with_a_health_check_repeats_what_a_sponsor_has_not_checked(check
 
 
 def test_the_wards_of_a_silent_sponsor_are_taken_over_until_it_reports():
-    seed = Seed(WARDS + 1)
+    seed = Seed(FANOUT + 1)
     seed.sponsor.wake(1.05)
-    seed.answer(WARDS)
+    seed.answer(FANOUT)
     seed.drain()
-    assert numbers(seed.sponsor.repair(1.1)) == seed.probed() == list(range(WARDS))
-    assert (seed.sponsor.repair(1.1), seed.stats["wards_taken_over"]) == ([], WARDS)
-    seed.report(WARDS, list(map(joiner, range(WARDS))))
+    assert numbers(seed.sponsor.repair(1.1)) == seed.probed() == list(range(FANOUT))
+    assert (seed.sponsor.repair(1.1), seed.stats["wards_taken_over"]) == ([], FANOUT)
+    seed.report(FANOUT, list(map(joiner, range(FANOUT))))
     seed.run()
-    assert (seed.drain(), len(seed.sponsor.verified)) == ([], WARDS + 1)
+    assert (seed.drain(), len(seed.sponsor.verified)) == ([], FANOUT + 1)
 
 
 def test_unreachable_joiners_are_dropped_and_told_why_if_they_asked():
@@ -147,10 +147,10 @@ def test_each_message_fits_into_a_frame(count, size, groups):
 
 
 def test_a_sponsor_cannot_verify_itself():
-    seed = Seed(WARDS + 1)
-    seed.report(WARDS, [joiner(WARDS)])
+    seed = Seed(FANOUT + 1)
+    seed.report(FANOUT, [joiner(FANOUT)])
     assert seed.sponsor.verified == seed.sponsor.unannounced == []
     seed.sponsor.wake(1.05)
-    assert seed.probed() == [WARDS]
-    seed.answer(WARDS)
-    assert seed.sponsor.verified == [joiner(WARDS)]
+    assert seed.probed() == [FANOUT]
+    seed.answer(FANOUT)
+    assert seed.sponsor.verified == [joiner(FANOUT)]

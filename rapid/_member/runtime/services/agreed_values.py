@@ -67,6 +67,6 @@ class ValueWriter:
 
     def _find_older(self) -> Endpoint | None:
         """Return a member or a seat that cannot delete values. Views do not show the levels."""
-        mine = self._member.configuration
-        everyone = () if mine is None else (*mine.members, *mine.seats)
+        view = self._member.configuration
+        everyone = () if view is None else (*view.members, *view.seats)
         return next((member.endpoint for member in everyone if level_of(member) < LEVEL_DELETIONS), None)
