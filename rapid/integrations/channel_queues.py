@@ -11,7 +11,7 @@ from rapid._base.concurrency.originals import RLock
 from rapid._member.runtime.services.clock import clock
 
 GAP = b""
-"""Stands in a queue where messages were lost."""
+"""The marker in a queue at the position where messages were lost."""
 
 
 class _Channel:
@@ -132,7 +132,7 @@ class Queues:
             queue.appendleft((queue[0][0] if queue else now, GAP))
 
     def _sweep(self) -> None:
-        """Forget the channels of consumers that have ended."""
+        """Drop expired messages and idle channels, at most once per expiry period."""
         if (now := clock()) < self._swept + min(self._expiry, self._group_expiry):
             return
         self._swept = now

@@ -110,7 +110,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
             f"channels:{prefix}", self._take, self._report_gap, directory, given, options, confirm=confirm
         )
         self._homes: dict[int, tuple[str, Queues]] = {}
-        """By process id, what its channels have in their names, and their queues. A fork shares neither."""
+        """By process id: the token in the process's channel names, and its queues. A fork gets new ones."""
         self._warned = -inf
 
     async def new_channel(self, prefix: str = "specific") -> str:
@@ -197,11 +197,11 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         return self._home()[1]
 
     async def _route(self, action: str, channel: str, argument: Any) -> bool:
-        """Apply an action where its channel lives. Return False when it is here, and full."""
+        """Apply an action in the process that owns the channel. Return False if a local channel is full."""
         if self._is_here(channel):
             await self._topic.listen()  # again, after a close
             return self._apply(action, channel, argument)
-        # published, and no call, so that it keeps its place among this sender's messages to groups
+        # Publish instead of calling, to keep the order relative to this sender's group messages.
         await self._topic.send(msgpack.packb((action, channel, argument)))
         return True
 

@@ -68,7 +68,7 @@ _Injected = Annotated[bool, Depends(_confirm)]
 
 
 class _Awaited:
-    """A plain function that FastAPI awaits, where it would otherwise use a worker thread.
+    """Wraps a plain function so that FastAPI awaits it, instead of running it on a worker thread.
 
     Only ``__call__`` is marked as async. FastAPI looks there, while ``unittest.mock`` looks at the object,
     and so replaces it with a plain mock.
@@ -104,8 +104,8 @@ def _on_event_loop(dependency: Dependency) -> Dependency:
 
 
 def _deliver(value: Value, injected: bool) -> Value:
-    """Return a value to the application, or an awaitable of it to FastAPI."""
-    # a FastAPI that does not know the mark calls the function on a thread, and takes the value as it is
+    """Return ``value`` to a direct caller, or a completed future of it if FastAPI injects the dependency."""
+    # A FastAPI that ignores the coroutine mark calls the function on a thread, and does not await the result.
     if injected:
         with suppress(RuntimeError):  # on a thread
             (ready := asyncio.get_running_loop().create_future()).set_result(value)

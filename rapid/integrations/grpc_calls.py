@@ -1,7 +1,7 @@
 """Calls of ``grpc.aio`` that can begin late, and can be ended with an error.
 
-gRPC ends a call from the client's side only by cancelling it, which raises ``CancelledError`` in a task that
-nobody has cancelled. So these calls stand in front of gRPC's own.
+A gRPC client can end a call only by cancelling it, which raises ``CancelledError`` in a task that nobody has
+cancelled. So these classes wrap gRPC's calls, and raise an RPC error instead.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def create_error(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
 
 
 class ProxyCall:
-    """Forwards to the call that :meth:`attach` or :meth:`attach_later` gives it, until :meth:`fail`."""
+    """A proxy for a gRPC call that may be attached later, and that :meth:`fail` can end with an error."""
 
     _channel = None  # older versions of gRPC look for calls in all tasks when any channel closes, and need it
 
@@ -55,22 +55,22 @@ class ProxyCall:
         self._waiting: asyncio.Task[None] | None = None
         self._deadline: float | None = None
         self._error: grpc.aio.AioRpcError | None = None
-        """The status, if this object has ended the call."""
+        """The error with which this proxy ended the call, if any."""
         self._callbacks: list[Callable[[Any], object]] = []
-        """The done callbacks, while there is no call to give them to."""
+        """The done callbacks that were added before a gRPC call was attached."""
 
     @property
     def has_begun(self) -> bool:
-        """Whether it has a call to forward to."""
+        """Whether a gRPC call is attached."""
         return self._call is not None
 
     def attach(self, call: Any) -> None:
-        """Forward to this call from now on."""
+        """Attach the gRPC call to which this proxy forwards its operations."""
         self._call = call
         self._pass_callbacks()
 
     def attach_later(self, begin: Callable[[], Awaitable[Any]], deadline: float | None) -> None:
-        """Forward to the call that ``begin`` returns. ``deadline`` is a time of the event loop."""
+        """Attach the gRPC call that ``begin`` returns, in a task. ``deadline`` is in event-loop time."""
 
         async def wait() -> None:
             try:
@@ -100,7 +100,7 @@ class ProxyCall:
         return True
 
     def fail_later(self, error: grpc.aio.AioRpcError, timeout: float | None) -> None:
-        """End the call after a pause, so that a caller who retries at once lets the event loop run."""
+        """Fail the call after a short pause, so that an immediate retry cannot starve the event loop."""
 
         async def pause() -> None:
             await asyncio.sleep(_PAUSE if timeout is None else min(_PAUSE, timeout))
@@ -256,7 +256,7 @@ KINDS: dict[str, type[ProxyCall]] = {
 
 
 class _Method:
-    """A method of a stub. Libraries that wrap one tell its kind by its class."""
+    """A stub's method. Each kind of RPC has a subclass, because wrapping libraries check the class."""
 
     def __init__(self, begin: Callable[..., ProxyCall], *arguments: Any) -> None:
         self._begin = partial(begin, *arguments)
@@ -282,7 +282,7 @@ class _StreamStream(_Method, grpc.aio.StreamStreamMultiCallable):  # type: ignor
 
 
 class Backend(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  # gRPC's types are optional
-    """The channel to one address. It can end its calls with an error."""
+    """A gRPC channel to one address, whose calls :meth:`abandon` can end with an error."""
 
     def __init__(self, address: str, channel: grpc.aio.Channel) -> None:
         self._address = address

@@ -28,9 +28,9 @@ from rapid.views.view import Change, View
 _State = grpc.ChannelConnectivity
 _BEST_FIRST = (_State.READY, _State.CONNECTING, _State.IDLE)
 _STATE_INTERVAL = 0.02
-"""Seconds between two looks at the state. It depends on the view, and on channels that come and go."""
+"""Seconds between polls of the connectivity state, which depends on the view and on changing channels."""
 _REFUSALS = 1000
-"""The most calls that raise at once in one iteration of the event loop. An endless retry must await."""
+"""The most calls that fail synchronously per iteration of the event loop. Others fail after a pause."""
 _OPTIONS = ("timeout", "metadata", "credentials", "wait_for_ready", "compression")
 """The arguments of a call after its requests. gRPC takes them by position if the requests are a stream."""
 
@@ -75,7 +75,7 @@ def _find_providers(
 
 
 class _ChannelMethods(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  # gRPC's types are optional
-    """The methods of a channel. Each call picks the channel of one member."""
+    """The ``grpc.aio.Channel`` methods of a load-balancing channel. Each call picks one member's channel."""
 
     @abstractmethod
     def pick(self) -> grpc.aio.Channel:
@@ -83,11 +83,11 @@ class _ChannelMethods(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  #
 
     @abstractmethod
     def _find_candidates(self) -> list[grpc.aio.Channel]:
-        """Return the channels that the next call could take."""
+        """Return the members' channels to which the next call could go."""
 
     @abstractmethod
     def _find_root(self) -> FollowingChannel:
-        """Return the channel that follows the view."""
+        """Return the :class:`FollowingChannel` that this channel is, or belongs to."""
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
         """Return the best state among the members that a call could go to; ``SHUTDOWN`` while not open."""
@@ -161,8 +161,8 @@ class Call:
         clock = asyncio.get_running_loop().time
         deadline = None if options.get("timeout") is None else clock() + options["timeout"]
         if self._kind.startswith("unary"):
-            # gRPC would serialize the request now, so the caller may reuse it
-            with suppress(Exception):  # one that cannot be copied is sent as it is then
+            # gRPC serializes a request immediately, so the caller may modify it afterwards. Copy it.
+            with suppress(Exception):  # a request that cannot be copied is sent in its later state
                 args = deepcopy(args)
 
         async def begin() -> Any:
@@ -177,7 +177,7 @@ class Call:
         return call
 
     def _begin(self, channel: grpc.aio.Channel, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        # made for each call, since it would keep the channel of a removed member
+        # Create the method for each call: a cached one would keep a removed member's channel alive.
         return getattr(channel, self._kind)(*self._args, **self._kwargs)(*args, **kwargs)
 
 
@@ -334,7 +334,7 @@ class FollowingChannel(_ChannelMethods):
         return self
 
     def _count_refusal(self) -> int:
-        """Count a call without a backend. Return their number in this iteration of the event loop."""
+        """Count a call that found no backend, and return the count for this iteration of the event loop."""
         if not self._refusals:
             self._loop.call_soon(setattr, self, "_refusals", 0)
         self._refusals += 1
@@ -350,7 +350,7 @@ class FollowingChannel(_ChannelMethods):
     async def _wait_for_backend(
         self, pick: Callable[[], grpc.aio.Channel], deadline: float | None
     ) -> grpc.aio.Channel:
-        """Return the channel of ``pick`` in the first view that has one."""
+        """Retry ``pick`` after each view change until it returns a channel, or the deadline passes."""
         try:
             async with asyncio.timeout_at(deadline):
                 while True:

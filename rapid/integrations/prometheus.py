@@ -66,7 +66,7 @@ class ClusterCollector(Collector):
 
 
 class _TallyCollector(ClusterCollector):
-    """Collects with counts that its creator keeps, so it needs no subscription and no event loop."""
+    """A collector that reads its creator's change counts, so it needs no subscription or event loop."""
 
     def __init__(self, cluster: AnyCluster, tally: ChangeCounts) -> None:
         self._cluster, self._tally, self._unsubscribe = cluster, tally, lambda: None

@@ -24,11 +24,11 @@ except ModuleNotFoundError as missing:
 __all__ = ["RapidManager"]
 
 _HANDED_OVER = 64
-"""Messages that wait for the server. The others wait in the block, whose queue reports an overflow."""
+"""The most messages queued for the server. Others wait in the messages context, which reports overflow."""
 
 
 class _Inbox:
-    """Hands payloads, and None for a gap, from the block's event loop to the server's."""
+    """Passes payloads from the event loop of the messages context to the server's. None marks a loss."""
 
     def __init__(self) -> None:
         self._server = Mailbox(asyncio.get_running_loop())
@@ -102,7 +102,7 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
             require_function("missed", missed, 0, "a function without arguments")
         self._missed = missed
         self._inbox: _Inbox | None = None
-        """It exists from the first client on."""
+        """Created when the server starts to listen, at its first client."""
         handle = None if write_only else self._take
         self._topic = Topic(
             f"socketio:{channel}", handle, self._take, directory, cluster, options, confirm=confirm

@@ -14,7 +14,7 @@ from rapid.errors import JoinError
 
 @asynccontextmanager
 async def abort_on_signal() -> AsyncIterator[None]:
-    """Cancel the block at SIGTERM or SIGINT, and raise :class:`JoinError`.
+    """Cancel the body of the ``async with`` at SIGTERM or SIGINT, and raise :class:`JoinError`.
 
     An ASGI server notes these signals, but acts on them only after the application has started. The server's
     handlers are still called. Signals without a handler keep their default effect.

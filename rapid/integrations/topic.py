@@ -1,4 +1,7 @@
-"""A block of messages that begins at its first use, for frameworks that have no place for ``async with``."""
+"""A :class:`rapid.messages` context that is entered at first use, for the Channels and Socket.IO adapters.
+
+Those frameworks have no place for ``async with``.
+"""
 
 from __future__ import annotations
 
@@ -41,15 +44,15 @@ WARNING_INTERVAL = 10.0
 _EXIT_TIMEOUT = 10.0
 
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
-"""The adapters' loop, by process id. A child keeps its parent's: closing it would disturb the parent."""
+"""The adapters' event loop, by process id. A forked child must not close its parent's, so the entry stays."""
 
 
 class Topic:
-    """Joins a cluster when it is first needed, and stays in a block until :meth:`close` or the process's end.
+    """Joins a cluster at first use, and keeps a messages context open until :meth:`close` or process exit.
 
-    Any thread, event loop or forked child may use it. The block runs on a thread that all adapters share, so
-    it neither ends with a caller's loop nor waits for a caller that blocks. ``handle`` and ``missed`` run
-    there. A member that it has started itself leaves at the end. Any other belongs to the application.
+    Any thread, event loop or forked child may use a topic. The context runs on a thread that all adapters
+    share, so it neither ends with a caller's loop nor waits for a caller that blocks. ``handle`` and
+    ``missed`` run on that thread. On closing, the member leaves only if the topic started it.
     """
 
     def __init__(
@@ -76,27 +79,30 @@ class Topic:
         self._warned: dict[bool, float] = {}
 
     async def listen(self) -> None:
-        """Join as a listener, unless this process is one. After a failure the next call tries again."""
+        """Join the cluster and start receiving, unless already done. After a failure, call again."""
         member, _ = self._here()
         if not member.is_listening:
             await self._run(member.open(listens=True))
 
     async def prepare(self) -> None:
-        """Join as a sender now, if there is anybody to send to."""
+        """Join the cluster as a sender ahead of the first message, if there is a cluster to join."""
         member, relay = self._here()
         if relay is None:
             await self._run(member.open())
 
     async def send(self, payload: bytes) -> None:
-        """Send a message, and report it if nobody has it. With ``confirm``, it is then safe to exit."""
+        """Publish a message, and warn if nobody listens or, for a mere sender, a listener does not confirm.
+
+        With ``confirm``, the process may exit as soon as this returns.
+        """
         member, relay = self._here()
         outcome = await self._run((relay or member).send(payload))
-        # a worker goes on trying, and its listeners notice its end
+        # A listening worker keeps resending, and the other listeners notice if it ends.
         if not outcome.has_listeners or (outcome.silent and not member.is_listening):
             await self._report(outcome)
 
     async def close(self) -> None:
-        """Send what was published, and end the block. Idempotent."""
+        """Send the pending messages, and exit the messages context. Idempotent."""
         if os.getpid() in self._by_process:
             member, relay = self._here()
             await self._run((relay or member).close())
@@ -138,11 +144,11 @@ class Topic:
             finally:
                 self._register_exit()
 
-        # in an empty context: the block must not inherit the caller's lease, or asgiref's state
+        # Use empty context variables: the topic must not inherit the caller's lease, or asgiref's state.
         return await asyncio.wrap_future(Context().run(submit, run(), _find_loop()))
 
     def _register_exit(self) -> None:
-        """Close at the exit, before the hooks of the present member, which were registered earlier."""
+        """Register the exit hook again for a new member, so that it runs before that member's own hooks."""
         member, relay = self._here()
         if (current := (os.getpid(), relay or member.peers)) != self._at_exit:
             self._at_exit = current
@@ -187,7 +193,7 @@ def _find_loop() -> asyncio.AbstractEventLoop:
 def _cluster_finder(
     directory: str | os.PathLike[str] | None, cluster: GivenCluster | None, options: dict[str, Any]
 ) -> Callable[[], AnyCluster]:
-    """Return the function that gives the member. Mistakes are refused now, and not at the first message."""
+    """Validate an adapter's arguments now, and return a function that provides its member later."""
     known = inspect.signature(rapid.Cluster).parameters
     if unknown := [name for name in options if name not in known]:
         raise SettingsError(

@@ -1,4 +1,4 @@
-"""The member behind an adapter: a sender without a vote, until its process has clients of its own."""
+"""The member of a Channels or Socket.IO adapter. It only sends, without a vote, until it has clients."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from rapid.errors import BindError, StateError, WaitTimeout
 from rapid.overlay.member import SENDER_KEY
 
 CONFIRM_TIMEOUT = 2.0
-"""Seconds that sending waits for a listener."""
+"""Seconds that a send waits for the listeners to confirm the message."""
 ANNOUNCE_TIMEOUT = 3.0
-"""Seconds that a sender then waits for the view that tells the listeners to expect losses."""
+"""Seconds that a sender, after a missing confirmation, waits for the view that marks it as unconfirmed."""
 _LOOK_INTERVAL = 0.25
-"""Seconds between a sender's looks at the directory, while it joins or has no quorum."""
+"""Seconds between a sender's checks of the discovery directory, while it joins or has no quorum."""
 
 
 class Outcome(NamedTuple):
-    """What has become of a message."""
+    """The result of sending a message: whether there were listeners, and which did not confirm it."""
 
     has_listeners: bool
     silent: tuple[str, ...] = ()
@@ -35,14 +35,17 @@ class Outcome(NamedTuple):
 
 
 class TopicMember:
-    """Holds a block of messages, and the member of it unless that is the application's. Use it on one loop.
+    """Manages an adapter's messages context, and its member unless the application owns that.
+
+    A *listener* receives messages. A *sender* is a non-voting member that only publishes. Use this object on
+    a single event loop.
 
     Args:
-        name: The name of the block.
+        name: The name of the messages context.
         find: Returns a member. A sender replaces one that has not started with one of its own, unless
             ``is_given``.
         handle: Takes the messages of other members, after :meth:`open` with ``listens``.
-        missed: As for the block.
+        missed: As for :class:`rapid.messages`.
         is_given: Whether the application holds the member that ``find`` returns.
         metadata: The metadata of a sender.
         confirms: Whether :meth:`send` waits for the listeners.
@@ -60,7 +63,7 @@ class TopicMember:
         confirms: bool = True,
     ) -> None:
         self.peers: rapid.messages | None = None
-        """The block, while it is entered."""
+        """The messages context, while it is entered."""
         self.is_listening = False
         self._name = name
         self._find = find
@@ -82,7 +85,10 @@ class TopicMember:
         self._sending: dict[asyncio.Task[Outcome], None] = {}
 
     async def open(self, *, listens: bool = False) -> None:
-        """Enter the block, unless a sender finds nobody. After a failure the next call tries again."""
+        """Enter the messages context, as a listener if ``listens``. A sender that finds no cluster does not.
+
+        After a failure the next call tries again.
+        """
         self._wants_to_listen |= listens
         if self._opening is not None and not self._opening.done():
             await self._await_opening(self._opening)  # one attempt serves all callers, and keeps their order
@@ -95,7 +101,10 @@ class TopicMember:
         await self._await_opening(self._opening)
 
     async def send(self, payload: bytes) -> Outcome:
-        """Publish a message, and wait until it is confirmed or the listeners would learn of its loss."""
+        """Publish a message. If ``confirms`` is set, wait until the listeners confirm it or a timeout passes.
+
+        After a timeout, a sender marks itself as unconfirmed, so that listeners report a loss if it ends.
+        """
         await self.open()
         if self.peers is None:
             return Outcome(has_listeners=False, where=self._where)
@@ -109,19 +118,19 @@ class TopicMember:
         return await asyncio.shield(task)
 
     def count(self, what: str) -> None:
-        """Increment a counter of the member, while the block is entered. Thread-safe."""
+        """Increment a counter of the member, if the messages context is entered. Thread-safe."""
         if (services := self._services) is not None and self.peers is not None:
             services.count(what)
 
     async def close(self) -> None:
-        """Send what was published, and end the block. Idempotent."""
+        """Send the pending messages, exit the context, and stop any member started here. Idempotent."""
         self._wants_to_listen = False
         if self._opening is not None and not self._opening.done():
             self._opening.cancel()
             await asyncio.wait([self._opening])
         await self._end()
         self._kept = None
-        # as a cancelled block does, within exit_timeout: a stopping server must not wait for long
+        # Exit as if cancelled, which limits the leave to exit_timeout: a stopping server must not wait long.
         await self._started.__aexit__(asyncio.CancelledError, asyncio.CancelledError(), None)
 
     async def _await_opening(self, opening: asyncio.Task[None]) -> None:
@@ -131,7 +140,7 @@ class TopicMember:
         opening.result()
 
     def _is_stale(self) -> bool:
-        """Return whether a sender's cluster has gone on without it, or has ended."""
+        """Return whether the sender must be replaced: it was removed, has no workers, or now votes."""
         if (sender := self._sender) is None:
             return False
         return not self._has_cluster(sender) or _votes(sender)
@@ -182,7 +191,8 @@ class TopicMember:
             self._where = self._where or "the cluster of this process"
             self._services = services_of(cluster)
             if not self._services.has_started:
-                # any but a sender is kept when this process begins to listen: it can start only once
+                # Keep any member but a sender for when this process begins to listen: a member can start only
+                # once.
                 await (self._started if self._sender is None else stack).enter_async_context(cluster)
                 self._kept = cluster if self._sender is None else None
             block = rapid.messages(cluster, self._name, handle if listens else None, missed=self._missed)
@@ -193,14 +203,14 @@ class TopicMember:
             finally:
                 self.peers, self.is_listening, self._is_leaving = None, False, True
                 if self._sender is not None and not self._has_cluster(cluster):
-                    await cluster.close()  # nobody would agree on its leave
+                    await cluster.close()  # no voter is left to agree on a leave
 
     async def _await_staleness(self, sender: rapid.Cluster) -> None:
-        """Return when a sender must go, so that it never keeps a cluster alive that its workers have left.
+        """Wait until the sender is stale, so that it never keeps a cluster alive after all workers have left.
 
         The last voter of a cluster hands its vote to any member, and the protocol lets none refuse it.
         """
-        with suppress(StateError):  # it has failed, and has logged why
+        with suppress(StateError):  # the member has failed, and has logged why
             async for _ in sender.changes():
                 # a message that is under way may still arrive after an eviction
                 while not (_votes(sender) or (self._is_stale() and not self._sending)):
@@ -217,7 +227,7 @@ class TopicMember:
         self._is_leaving = False
 
     async def _has_others(self, setup: Setup) -> bool:
-        """Return whether there can be a cluster without this member: a server may be its seed."""
+        """Return whether a cluster can exist without this member. It cannot if this member is its seed."""
         if not setup.has_seeds:
             return False
         if self._handle is None or setup.directory is not None or not setup.listen.port:
@@ -227,7 +237,7 @@ class TopicMember:
         return True
 
     async def _create_sender(self, like: Setup) -> rapid.Cluster | None:
-        """Return a member that only sends; None when no worker runs, and then it creates no directory."""
+        """Create a send-only member from the setup ``like``. Return None if the directory lists no worker."""
         self._where = "the cluster of the seeds"
         if like.directory is not None:
             self._where = str(like.directory)
@@ -249,15 +259,15 @@ class TopicMember:
         silent = await peers._confirm(number, CONFIRM_TIMEOUT)
         if silent and sender is not None:
             await self._announce(sender)
-            # after a suspension it was the sender that was out, and now its message can arrive
+            # If the sender was suspended and has rejoined, its message can still arrive, so wait again.
             silent = await peers._confirm(number, CONFIRM_TIMEOUT * (sender.node_id != node_id), again=True)
         if sender is not None and self._announced and self._announced.done() and peers._is_confirmed():
-            self._announced = None  # first: a message that is late from now on needs a later update
+            self._announced = None  # before the update, so that a later timeout announces itself again
             await self._update(sender, CONFIRMED)
         return Outcome(bool(peers.members), tuple(str(one.endpoint) for one in silent), self._where)
 
     async def _announce(self, sender: rapid.Cluster) -> None:
-        """Become a member whose end calls ``missed``, because a message may still be on its way then."""
+        """Mark the sender as unconfirmed in its metadata, so that listeners call ``missed`` if it ends."""
         if self._announced is None:  # once, so that only the first callers wait for a lost quorum
             self._announced = asyncio.create_task(self._update(sender, UNCONFIRMED))
         await asyncio.wait([self._announced])

@@ -1,4 +1,4 @@
-"""Sends for a process that cannot use gRPC, because it was forked from one that had: from a helper process.
+"""Sends messages through a helper process, for a forked process in which gRPC no longer works.
 
 The two exchange pickles over a private pair of sockets, one request at a time. The helper leaves the cluster
 and ends when its socket closes, however its parent has ended.
@@ -30,7 +30,7 @@ _EXIT_TIMEOUT = 5.0
 
 
 class Relay:
-    """The sending half of a :class:`TopicMember`, whose member runs in a helper process."""
+    """Offers :class:`TopicMember`'s ``send`` and ``close``, with the member in a helper process."""
 
     def __init__(self, name: str, find: Callable[[], rapid.Cluster], metadata: dict[str, str]) -> None:
         self._name = name
@@ -40,12 +40,12 @@ class Relay:
         self._helper: tuple[subprocess.Popen[bytes], asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
     async def send(self, payload: bytes) -> Outcome:
-        """As :meth:`TopicMember.send`."""
+        """Send a message through the helper process, starting it if necessary, and return the outcome."""
         # a cancelled exchange would leave its answer to the next request
         return await asyncio.shield(self._exchange(payload))
 
     async def close(self) -> None:
-        """Have the helper leave. Idempotent."""
+        """Make the helper process leave the cluster and exit. Idempotent."""
         async with self._turn:
             await self._stop()
 
@@ -61,7 +61,7 @@ class Relay:
                     f"the helper process that sends for a forked process has failed: {error}"
                 ) from error
             if isinstance(answer, Exception):
-                await self._stop()  # the next one gets the seeds of its time
+                await self._stop()  # the next helper gets fresh seeds
                 raise answer
             return answer
 
@@ -88,12 +88,12 @@ class Relay:
                 writer.write_eof()
                 await asyncio.wait_for(reader.read(), _EXIT_TIMEOUT)
             writer.close()
-            process.kill()  # it has left, or will not
+            process.kill()  # the helper has left the cluster, or is stuck
             process.wait()
 
 
 async def _describe(like: rapid.Cluster) -> dict[str, Any]:
-    """Return arguments for the helper's member that can be pickled. The parent may still use its port."""
+    """Return picklable ``Cluster`` arguments for the helper, based on ``like`` but with a free port."""
     services = services_of(like)
     options = (setup := services.setup).sender_options()
     for name in ("listen", "advertise"):

@@ -94,7 +94,7 @@ class ConnectionFaults(VirtualFaults):
         return self._impose("proxy", hosts, condition, f"proxy before {list_names(hosts)}")
 
     def _require_hosts(self, name: str, given: Hosts) -> list[VirtualHost]:
-        """Refuse an empty list too, with which a test would pass without its fault."""
+        """Return the given hosts. Reject an empty list, with which a test would pass without its fault."""
         if not (isinstance(given, Iterable | HasEndpoint) and (hosts := self._hosts(given))):
             raise SettingsError(name, f"expected at least one member or address, got {given!r}")
         return hosts
@@ -102,7 +102,10 @@ class ConnectionFaults(VirtualFaults):
     def _select_links(
         self, source: Hosts, target: Hosts, *, both: bool
     ) -> tuple[Callable[[VirtualHost, VirtualHost], bool], list[VirtualHost], str]:
-        """Return a test for the links, the named hosts, and a text. None also stands for later hosts."""
+        """Return a predicate for the selected links, the hosts that were named, and a description.
+
+        A ``source`` or ``target`` of None means all hosts, including those created later.
+        """
         require_bool("both", both)
         sources = None if source is None else self._require_hosts("source", source)
         targets = None if target is None else self._require_hosts("target", target)

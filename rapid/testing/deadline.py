@@ -1,4 +1,4 @@
-"""The end of a wait in a test."""
+"""The deadline of a wait in a test, which flap damping can extend."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class _Network(Protocol):
 
 
 class Deadline:
-    """Passes after ``seconds``, and a period of flap damping later if that keeps a member out meanwhile."""
+    """A deadline after ``seconds``, extended by the damping period if flap damping keeps a member out."""
 
     def __init__(self, network: _Network, seconds: float) -> None:
         self._network, self._seconds = network, seconds
@@ -31,7 +31,7 @@ class Deadline:
     def has_passed(self) -> bool:
         """Return whether the time is over. Call it throughout the wait."""
         now = self._clock()
-        # a look at all members costs more than most conditions
+        # checking all members costs more than most conditions
         if now >= self._looked_at + self._network.settings.probe_interval:
             self._looked_at, self._damping = now, max(self._damping, self._network._find_damping())
         self._is_stretched = now - self._began >= self._seconds

@@ -1,4 +1,4 @@
-"""Watches a block, and logs and counts what goes wrong in it."""
+"""Logs and counts the problems of a work context, such as failed items or a hung event loop."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 CHECK_INTERVAL = 1.0
-"""The most seconds between two checks of a block."""
+"""The maximum number of seconds between two checks of a context."""
 GRACE = 3
 """Intervals for which a problem must last before it is reported, so that a hand-off raises no warning."""
 LEASE_GRACE = 10
-"""The same for a missing lease, beyond the time for which a new cluster withholds it."""
+"""Like :data:`GRACE`, for a missing lease. The embargo of a new cluster is added to it."""
 MESSAGES = 10
-"""The most messages of one kind between two checks. The counters count all."""
+"""The most log messages of one kind between two checks. The counters still count every event."""
 NAMED = 5
 """The most members or items that a warning names."""
 
 
 class Reporter:
-    """Reports the problems of one block. Its messages are printed even when logging is not configured."""
+    """Reports the problems of one work context, even when logging is not configured."""
 
     def __init__(self, block: BlockState[Any]) -> None:
         self._block = block
@@ -40,7 +40,7 @@ class Reporter:
         self.tasks = TaskReporter(block.services, self._name)
         self._interval = min(CHECK_INTERVAL, block.job.hung_after / 4)
         self._unanswered = 0
-        """Checks in a row that the event loop has not answered. A stopped process counts none."""
+        """Consecutive checks that the event loop has not answered. A suspended process runs no checks."""
         self._stopped = False
         self._lasting: dict[str, int] = {}
         """For how many checks each problem has lasted."""
@@ -204,13 +204,13 @@ class Reporter:
             )
 
     def _is_first(self, reason: str) -> bool:
-        """Return whether a reason is new since the last check."""
+        """Record a reason, and return whether this is its first occurrence since the last check."""
         is_new = reason not in self._reasons
         self._reasons.add(reason)
         return is_new
 
     def _report_limited(self, level: int, event: str, **fields: Any) -> bool:
-        """Report a problem of one item unless too many had it since the last check; return whether it did."""
+        """Log an item's problem, at most :data:`MESSAGES` times per check. Return whether it was logged."""
         self._messages[event] += 1
         if self._messages[event] > MESSAGES:
             return False
@@ -228,7 +228,7 @@ class Reporter:
     # a hung event loop
 
     def _ping(self) -> None:
-        """Check that the block's loop responds. This runs on the library's thread."""
+        """Check, from the library's thread, that the context's event loop responds, and report a hang."""
         block = self._block
         if self._stopped or (self._unanswered == 0 and not block.call_soon(self._answer)):
             return
@@ -267,7 +267,7 @@ class Reporter:
     # work without a worker
 
     def _check(self) -> None:
-        """Warn once of each problem that lasts."""
+        """Warn once of a lasting lack of a lease or of workers, or of members with different settings."""
         block = self._block
         grace = LEASE_GRACE + embargo_time(block.services.settings) / CHECK_INTERVAL
         is_expected = block.paused or block.services.lease.is_warming_up
@@ -302,7 +302,7 @@ class Reporter:
             )
 
     def _lasts(self, problem: str, present: bool, grace: float) -> bool:
-        """Count a check, and return whether the problem has just outlasted the grace."""
+        """Track for how many checks a problem has been present, and return True once, after ``grace``."""
         checks = self._lasting[problem] = self._lasting.get(problem, 0) + 1 if present else 0
         return checks == round(grace * CHECK_INTERVAL / self._interval)
 
@@ -319,7 +319,7 @@ def _find_problems(block: BlockState[Any], view: View) -> tuple[str, str, str]:
         for endpoint in view.offers
         if (offers := find_offers(view, endpoint, job.kind, job.name))
         and not any((offer.items, offer.rule) == (mine.items, mine.rule) for offer in offers)
-        # unnamed blocks with rings of their own, such as one for each role, do not compete
+        # unnamed contexts with rings of their own, such as one for each role, do not compete
         and (endpoint in owners or any(offer.rule != mine.rule for offer in offers))
     )
     other_leases = (
@@ -331,7 +331,7 @@ def _find_problems(block: BlockState[Any], view: View) -> tuple[str, str, str]:
 
 
 def explain_no_owner(job: Job[Any], view: View) -> str:
-    """Return why a view may give an item to no member."""
+    """Return a message that explains why an item of ``job`` has no owner in this view."""
     if others := view.offering(job.kind, job.name).endpoints:
         return f"none of {_name(others)} is eligible, or they have other shards than this member"
     sick = [one for one in view.members if one.sick and find_offers(view, one.endpoint, job.kind, job.name)]

@@ -137,7 +137,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         require_function("ring", ring, 1, instead, plain=True)
         require_bool("even", even)
         self._sorted: tuple[object, Sequence[Key]] = (None, ())
-        """The newest table of a placing function, and its shards in order."""
+        """The newest result of the placement function, and its shards in sorted order."""
         if callable(names):
             for field, given in (("ring", ring is not View.ring), ("even", even), ("move_after", move_after)):
                 if given:
@@ -151,7 +151,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             return
         items = sort_items(_list_shards(names))
         self._shards = frozenset(items)
-        # with these, the owner of a shard or the shard of a key depends on the whole list
+        # With `even` or a number of shards, placement depends on the whole list, so members must agree on it.
         rule = self._rule = fingerprint((even, items)) if even or isinstance(names, int) else ""
         self._by_ring = ByRing[Key](ring, even=even)
         super().__init__(cluster, job, Assignment("shards", name, items, self._by_ring, rule=rule))
@@ -222,9 +222,10 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         return await self._call(shard, payload, to_seconds("timeout", timeout))
 
     def _prepare(self, view: View) -> None:
-        """Add the ring's ``identity`` to the rule, so that members with another one share no work."""
+        """Add the ring's ``identity`` to the offer, so that members with different ones share no work."""
         if isinstance(self._assignment, Assignment):
-            # the function may expect only members that take shards, or several of them
+            # The ring function may require that all members take shards, or that there are several, so try
+            # two views.
             others, me = view.offering("shards", self._job.name), self._services.endpoint
             takers = tuple(one for one in view.members if one in others or one.endpoint == me)
             samples = [replace(view, members=takers), others] if self._job.works else [others, view]
@@ -232,7 +233,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
                 self._assignment.rule = fingerprint((self._rule, identity))
 
     def _require_shard(self, shard: Key) -> None:
-        # placed shards come and go
+        # A placement function may add shards at any time, so only a fixed list is checked.
         if isinstance(self._assignment, Assignment) and shard not in self._shards:
             raise PlacementError(f"{shard!r} is not a shard of {self._job}; for a key use shard_of(key)")
 

@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from rapid._member.runtime.services import Services
 
 SURVIVOR_INTERVAL = 10.0
-"""The least seconds between two warnings about survivors that wait at the same line."""
+"""The minimum seconds between two warnings about cancelled tasks that are stuck at the same line."""
 
 
 class TaskReporter:
-    """Reports the tasks of one block. Its messages are printed even when logging is not configured."""
+    """Reports the stray and stuck tasks of one work context, even when logging is not configured."""
 
     def __init__(self, services: Services, block: str) -> None:
         self._services = services
@@ -42,7 +42,7 @@ class TaskReporter:
             )
 
     def survived(self, item: object, task: Task, created_at: str, seconds: float, advice: str = "") -> None:
-        """Count a cancelled task for which the work waits no longer, and warn of it."""
+        """Count a cancelled task that has not ended in time, and log a rate-limited warning."""
         self._services.count("exclusive_stray_tasks")
         position, now = find_position(task), task.get_loop().time()
         if now >= self._survived_at.get(position, -inf) + SURVIVOR_INTERVAL:
@@ -60,7 +60,7 @@ class TaskReporter:
             )
 
     def delayed(self, item: object, task: Task, seconds: float, remedy: str) -> None:
-        """Warn of a clean-up for which the release of a lock goes on waiting."""
+        """Warn that the clean-up of a cancelled task delays the release of a lock."""
         log.report(
             WARNING,
             "the clean-up of a cancelled task delays the release of a lock",
@@ -73,7 +73,7 @@ class TaskReporter:
         )
 
     def came_late(self, item: object, task: Task, created_at: str) -> None:
-        """Warn of the first task that ``cancel_tasks`` cancels because its work had ended before."""
+        """Warn, once, that ``cancel_tasks`` cancelled a task that was created after its work had ended."""
         if not self._has_late_tasks:
             self._has_late_tasks = True
             log.report(

@@ -69,7 +69,7 @@ from rapid.overlay.member import LEVEL_FORWARDED_STREAMS
 __all__ = ["ShardMiddleware", "accepts_events"]
 
 _BODY_LIMIT = 63 * 1024 * 1024
-"""A call carries 64 MiB, headers included."""
+"""The largest allowed ``body_limit``. A call between members carries 64 MiB, headers included."""
 _UNFINISHED = encode_unknown()
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.02, 0.25
 """Seconds between the attempts to reach the owner of a WebSocket or a stream."""
@@ -93,7 +93,10 @@ class _ShardOptions(TypedDict, total=False):
 
 
 class _Shards(shards[Any]):
-    """Keeps saved state through a reload, in which a server stops its workers before it has new ones."""
+    """A shards context whose saved state waits indefinitely for a successor while other members stay.
+
+    During a reload, a server may stop its workers before the new ones are ready.
+    """
 
     _successor_grace = inf
 
@@ -235,7 +238,7 @@ class ShardMiddleware:
             await self._forward(self._block.shard_of(key), scope, receive, send, self._timeout)
 
     def _find_trace(self, scope: Scope) -> Trace:
-        """Return the trace of the present request, and name it by its route."""
+        """Return the trace of the current request, named after the request's route."""
         trace = Trace(scope)
         if trace.needs_route() and (route := find_route(self._find_routes(), scope)):
             trace.name(scope, route)
@@ -245,13 +248,16 @@ class ShardMiddleware:
         return self._is_stream is not None and self._is_stream(scope)
 
     def _accepts_events(self, scope: Scope) -> bool:
-        """Return whether a request may be answered with events. It is an ordinary request until then."""
+        """Return whether a request accepts server-sent events, and no ``stream`` function decides.
+
+        The request is handled as an ordinary one until its response turns out to be a stream.
+        """
         return self._is_stream is None and accepts_events(scope)
 
     async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Run the block between the end of the application's start-up and the beginning of its shutdown."""
+        """Run the application's lifespan, with the shards context open from start-up to shutdown."""
         self._lifespan = scope
-        host, answered = Host(scope.get("app")), False  # before an application inside names itself there
+        host, answered = Host(scope.get("app")), False  # before an inner application overwrites scope["app"]
 
         async def send_after_entering(message: Message) -> None:
             nonlocal answered
@@ -281,7 +287,7 @@ class ShardMiddleware:
                 "ShardMiddleware found no cluster: create the application with "
                 "lifespan=rapid.integrations.fastapi.lifespan(...), or yield that lifespan's state from yours"
             )
-        # with a ring, the owners may be another application on purpose, as behind a gateway
+        # With a custom ring, the owners may deliberately be another application, as behind a gateway.
         if self._application or "ring" not in self._options:
             marks = self._application or find_marks(
                 self._app, self._find_routes(), lambda path: path.startswith(self._key_prefix)
@@ -289,7 +295,8 @@ class ShardMiddleware:
             try:
                 await claim(stack, cluster, self._options["name"], marks)
             except SettingsError:
-                # after an error the member would only close, and the other application would lose a voter
+                # Leave gracefully: an error alone would only close the member, and the other application
+                # would lose a voter.
                 with suppress(rapid.LeaveTimeout):
                     await cluster.leave()
                 raise
@@ -307,21 +314,21 @@ class ShardMiddleware:
         self._block = self._lifespan["state"]["shards"] = await stack.enter_async_context(block)
 
     def _find_routes(self) -> Any:
-        """Return the routes of the application, through the middleware around them."""
+        """Return the application's routes, looking through any middleware that wraps it."""
         app: Any = self._app
         while app is not None and not hasattr(app, "routes"):
             app = getattr(app, "app", None)
         return getattr(app or self._lifespan.get("app"), "routes", ())
 
     async def _forward(self, shard: Any, scope: Scope, receive: Receive, send: Send, seconds: float) -> None:
-        """Serve an ordinary request by one call to the owner."""
+        """Serve an ordinary (buffered) request with a single call to the shard's owner."""
         if (body := await read_body(receive, self._body_limit)) is None:
             return
         if len(body) > self._body_limit:
             await respond(scope, send, 413, f"The body is larger than {self._body_limit} bytes.")
             return
         trace = self._find_trace(scope)
-        # the owner watches this tunnel if its application asks whether the client is still there
+        # The owner uses this tunnel to learn that the client has disconnected.
         tunnel = self._tunnels.open(environment().random.getrandbits(64))
         client = Client(scope, receive, send, self._body_limit, self._unknown)
         waiting = self._owner.waiting[tunnel.id] = Waiting(client.send, trace)
@@ -378,7 +385,7 @@ class ShardMiddleware:
             await client.answer_unknown("the owner's response is malformed")
 
     async def _pass_stream(self, client: Client, tunnel: Tunnel, waiting: Waiting, at: bytes) -> None:
-        """Pass on a response that has become a stream on the member at this address."""
+        """Relay a response that has become a stream, from the owner at address ``at`` to the client."""
         if (task := waiting.stream) is not None:
             waiting.is_answered.set()
             try:
@@ -401,7 +408,7 @@ class ShardMiddleware:
         await download(client, tunnel, lambda: client.is_gone)
 
     async def _connect(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve a WebSocket or a stream here, forward it or redirect it, once its shard has an owner."""
+        """Wait for the shard's owner, then serve, forward or redirect a WebSocket or a stream."""
         client, loop = (
             Client(scope, receive, send, self._body_limit, self._unknown),
             asyncio.get_running_loop(),
@@ -442,10 +449,10 @@ class ShardMiddleware:
             how = await self._owner.connect(shard, client.scope, client.receive, client.send, trace)
         except Exception:
             trace.restore_variables()
-            if client.scope["type"] == "websocket":  # each server would end it in a way of its own
+            if client.scope["type"] == "websocket":  # servers differ in how they close it after an error
                 with suppress(OSError, RuntimeError):  # the client may be gone
                     await client.finish(FAILED)
-            if not client.is_too_large:  # otherwise it has failed at the disconnect that it was given
+            if not client.is_too_large:  # otherwise our own disconnect message caused the error
                 raise
             how = DONE
         await client.finish(how)
@@ -455,7 +462,7 @@ class ShardMiddleware:
     ) -> bytes:
         """Relay a connection to the owner, or return its answer ``FULL`` or ``ORDINARY``.
 
-        An owner of 0.3.0 never answers ``ORDINARY``: there, only this path can carry events.
+        An owner of release 0.3.0 never answers ``ORDINARY``, because it can stream events only this way.
 
         Raises :class:`NotExecuted` when another attempt may succeed.
         """
@@ -501,7 +508,7 @@ class ShardMiddleware:
             if header(scope, b"origin") and owner.node_id.level >= LEVEL_FORWARDED_STREAMS:
                 return None  # browsers follow no redirect of a WebSocket
             url = url.replace("http", "ws", 1)
-        # without the root path, which no proxy removes on the way to that server
+        # Omit the root path: no proxy strips it on the way to the owner's server.
         wanted, raw = route_path(scope), (scope.get("raw_path") or b"").decode("latin-1")
         tail = "/" + raw.split("/", len(scope["path"].removesuffix(wanted).split("/")))[-1]
         path = next((one for one in (tail, raw) if unquote(one) == wanted), quote(wanted))

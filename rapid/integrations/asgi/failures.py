@@ -1,4 +1,4 @@
-"""Treats the exception of a forwarded request as that of any other, and explains each status 504."""
+"""Handles and logs the exceptions of forwarded requests, and logs the reason for status 504."""
 
 from __future__ import annotations
 
@@ -31,13 +31,16 @@ class Channel(Protocol):
         """Whether a response can still begin."""
 
     def is_routine(self, error: Exception) -> bool:
-        """Return whether an exception only says that the client or the lease is gone."""
+        """Return whether an exception only means that the client disconnected or the lease was lost."""
 
 
 async def serve_forwarded(
     host: Host, app: Application, scope: Scope, channel: Channel, forwarding: Scope
 ) -> Exception | None:
-    """Run a request in its trace. Answer and report its exception, and return it."""
+    """Run a forwarded request in its trace, and return the application's exception or None.
+
+    An unexpected exception is also logged, and answered with an error response if none has begun.
+    """
     routine: Exception | None = None
     failed_in: Trace | None = None
 
@@ -60,7 +63,8 @@ async def serve_forwarded(
     try:
         await continue_trace(host, run, forwarding)(scope, channel.receive, channel.send)
     except Exception as error:
-        # only now, as a server does: a tool that also reads the log knows the exception by then
+        # Log last, as a server does, so that an error tracker that also reads the log has already seen the
+        # exception.
         with (failed_in or Trace(scope)).resume():
             report(error, scope)
         return error
@@ -92,13 +96,14 @@ class UnknownOutcomes:
 def report(error: BaseException, scope: Scope) -> None:
     """Log an exception that no server will see, once in the library's log and once in the server's.
 
-    If both write to the same place, it appears there once.
+    If both logs write to the same output, the exception appears there once.
     """
     method, path = scope.get("method", "GET"), scope["path"][:200]
-    # the logger of a server that does not run has the root's handlers too
+    # Prefer the running server's logger. The other one would also match, through the root's handlers.
     loggers = sorted(map(logging.getLogger, _SERVER_LOGGERS), key=lambda one: one.level == logging.NOTSET)
     server = next(filter(_list_outputs, loggers), None)
-    # the server's comes first, so that the context of the queued record shows the exception as reported
+    # Log to the server first, so that the context of the library's queued record already marks the exception
+    # as reported.
     if server is not None:
         _report_to_server(server, error, method, path)
     if server is None or log.is_configured:
@@ -106,7 +111,7 @@ def report(error: BaseException, scope: Scope) -> None:
 
 
 def _report_to_server(server: logging.Logger, error: BaseException, method: str, path: str) -> None:
-    """Log an exception to those outputs of the server that the library's log lacks."""
+    """Log an exception to the server's log handlers, except outputs that the library's log also uses."""
     text, outputs = "a forwarded request failed method=%r path=%r", _list_outputs(server)
     covered = (set(_list_outputs(LOGGER)) or {_CONSOLE}) if log.is_configured else set()  # structlog prints
     if covered.isdisjoint(outputs):
@@ -120,7 +125,7 @@ def _report_to_server(server: logging.Logger, error: BaseException, method: str,
 
 
 def _list_outputs(logger: logging.Logger | None) -> dict[object, logging.Handler]:
-    """Return the console and the other handlers to which a logger writes, each with its handler."""
+    """Return the handlers that receive a logger's records, by output. The console is one output."""
     found: dict[object, logging.Handler] = {}
     while logger is not None:
         for handler in logger.handlers:

@@ -1,7 +1,7 @@
-"""The application to which the middleware was added, and the layers that it has outside of all middleware.
+"""Gives access to the layers that Starlette and FastAPI put outside of all user middleware.
 
-A forwarded request begins inside those layers. So the owner runs the two that see exceptions, with the
-application's own configuration: Starlette's error handler and FastAPI's telemetry.
+A forwarded request bypasses those layers on the owner. So the owner itself runs the two that see exceptions,
+with the application's configuration: Starlette's error handler and FastAPI's telemetry.
 """
 
 from __future__ import annotations
@@ -16,11 +16,14 @@ from rapid._base.log import log
 from rapid.integrations.asgi.messages import Application, Message, Receive, Scope, Send
 
 TELEMETRY = "fastapi.telemetry"
-"""The key under which FastAPI keeps a request's telemetry. A mounted application begins none beside it."""
+"""The scope key of FastAPI's telemetry for a request. If it is set, a mounted application starts no other."""
 
 
 class Host:
-    """The outer layers of ``app``, which is None if the middleware wraps the whole application."""
+    """Runs the error handler and the telemetry of the Starlette or FastAPI application ``app``.
+
+    ``app`` is None if the middleware wraps the application from outside.
+    """
 
     def __init__(self, app: Any) -> None:
         self._app = app
@@ -62,16 +65,16 @@ class Host:
             await self._telemetry(app=app, scope=scope, receive=receive, send=send)
 
     def log_exception(self, error: Exception, scope: Scope) -> bool:
-        """Have FastAPI's telemetry log an exception, unless it has done so. Return False if it has no log."""
+        """Log an exception through FastAPI's telemetry, once. Return False if that has no logger."""
         if self._log_exception is None or getattr(scope.get(TELEMETRY), "logger", None) is None:
             return False
         self._log_exception(scope=scope, exc=error)
         return True
 
     async def handle_error(self, error: Exception, scope: Scope, receive: Receive, send: Send | None) -> None:
-        """Have Starlette handle an exception, and raise it again.
+        """Run Starlette's error handler for an exception. Starlette then raises the exception again.
 
-        Without ``send`` it is too late for an answer. The handler still runs, as it does in Starlette.
+        ``send`` is None if it is too late for a response. The handler still runs, as it does in Starlette.
         """
 
         async def fail(scope: Scope, receive: Receive, inner_send: Send) -> None:

@@ -1,7 +1,8 @@
-"""Tells two applications that share a directory by mistake from two versions of one application.
+"""Detects two different applications that use the same discovery directory by mistake.
 
-A deployment adds and removes routes, and moves its code to another folder. So neither all routes nor a path
-can identify an application. Two are the same if they share one *mark*: a route with a key, in one package.
+Two versions of one application must be accepted, although a deployment adds and removes routes, and moves its
+code to another folder. So neither the set of routes nor a file path can identify an application. Instead, two
+applications are the same if they share a *mark*: a keyed route, with the name of its package.
 """
 
 from __future__ import annotations
@@ -22,14 +23,17 @@ from rapid._member.runtime.services.environment import environment
 from rapid.errors import SettingsError
 
 _ATTEMPTS, _LONGEST_PAUSE = 4, 0.3
-"""Two applications that start at once may each see the other, and both step back."""
+"""Retries of a claim: two applications that start simultaneously may see each other, and both withdraw."""
 _PLACEHOLDER = re.compile(r"{[^}]*}")
 _FRAMEWORKS = ("starlette", "fastapi", "django", "channels", "rapid", "functools")
-"""Their routes, such as ``/docs``, are in every application."""
+"""Packages whose routes, such as ``/docs``, are in every application, and so identify none."""
 
 
 def find_marks(app: Any, routes: Iterable[Any], has_key: Callable[[str], bool]) -> list[str]:
-    """Return the marks of an application. One without such routes has only that of its package, if any."""
+    """Return the strings that identify an application: the package and path of each keyed route.
+
+    Without keyed routes, return only the application's package, if that is known.
+    """
     marks = {
         f"{package} {_PLACEHOLDER.sub('{}', path)}"
         for path, endpoint in _list_routes(routes, "")
@@ -43,9 +47,12 @@ def find_marks(app: Any, routes: Iterable[Any], has_key: Callable[[str], bool]) 
 
 
 async def claim(stack: AsyncExitStack, cluster: rapid.Cluster, name: str, marks: list[str] | str) -> None:
-    """Record the application of a block in its member's directory, until the stack is closed.
+    """Register which application runs the shards ``name``, in the member's discovery directory.
 
-    ``marks`` may be the name that the user has given. Raises :class:`SettingsError` beside another one.
+    The entry lasts until ``stack`` is closed.
+
+    ``marks`` is the result of :func:`find_marks`, or the application's name if the user gave one. Raises
+    :class:`SettingsError` if a different application is registered for the same shards.
     """
     if (setup := services_of(cluster).setup).directory is None:
         return
@@ -69,7 +76,7 @@ async def claim(stack: AsyncExitStack, cluster: rapid.Cluster, name: str, marks:
 def _differ(mine: list[str] | str, theirs: object) -> bool:
     if isinstance(mine, list) and isinstance(theirs, list):
         return bool(mine and theirs) and not any(mark in theirs for mark in mine)
-    # a name that only one side gives is the user's word that they are one
+    # If only one side gives a name, the user is declaring a new version of the same application.
     return isinstance(mine, str) and isinstance(theirs, str) and mine != theirs
 
 

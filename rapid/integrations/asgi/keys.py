@@ -1,4 +1,4 @@
-"""Reads the key of a request from its path, in the spelling that all equal values share."""
+"""Reads the key of a request from its path, and normalizes it, so that ``042`` and ``42`` are one key."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _CONVERTERS: dict[str, Callable[[str], object]] = {"str": str, "int": int, "floa
 
 
 def route_path(scope: Scope) -> str:
-    """Return the path of a request below its ``root_path``. Some servers include that, and others do not."""
+    """Return a request's path without its ``root_path``, which only some servers include."""
     path: str = scope["path"]
     given = scope.get("root_path", "")
     root = next((root for root in (given, given.rstrip("/")) if path.startswith(f"{root}/")), "")
@@ -33,8 +33,8 @@ def path_key(
 ) -> Callable[[Scope], str | None]:
     """Return a function that reads the placeholder of a path template from a request.
 
-    The value is converted as the placeholder says, or else as the matching one of the routes does.
-    ``legacy`` gives the keys of 0.3.0, which left more spellings as they were written.
+    The value is converted by the placeholder's converter, or else by that of the matching route. ``legacy``
+    gives the keys of 0.3.0, which normalized fewer types.
     """
     parts = re.fullmatch(r"(/[^{}]*)\{(\w+)(?::(\w+))?\}([^{}]*)", template)
     if parts is None:
@@ -69,7 +69,7 @@ def path_key(
 def _convert(
     routes: Iterable[Any], scope: Scope, path: str, placeholder: str, span: tuple[int, int], legacy: bool
 ) -> object:
-    """Return the value that Starlette or FastAPI makes of this part of the path, or None."""
+    """Return the path parameter at ``span`` as Starlette or FastAPI would convert it, or None."""
     # newer releases of FastAPI keep included routers nested
     flatten = getattr(sys.modules.get("fastapi.routing"), "iter_route_contexts", iter)
     for route in flatten(routes):
@@ -104,7 +104,8 @@ def _convert(
 def _is_key(found: re.Match[str], name: str, placeholder: str, span: tuple[int, int]) -> bool:
     """Return whether a parameter of a route is the key, whose segment of the path is at ``span``.
 
-    It may be shorter than the segment: older routes ignore a final line break, and ``42.json`` has the id 42.
+    The parameter may be shorter than the segment: older routes ignore a final line break, and ``42.json`` has
+    the id 42.
     """
     start, end = found.span(name)
     rest = found.string[end : span[1]]

@@ -16,7 +16,10 @@ def lacks_lifespan(scope: Scope) -> bool:
 
 
 class OwnLifespan:
-    """A lifespan that begins at once and has no shutdown: the member leaves when the process ends."""
+    """Drives an application's lifespan for a server that does not.
+
+    Start-up begins immediately. There is no shutdown event: the member leaves when the process ends.
+    """
 
     def __init__(self, app: Application, first: Scope) -> None:
         self._scope: Scope = {"type": "lifespan", "asgi": {"version": "3.0"}, "state": {}}
@@ -30,7 +33,7 @@ class OwnLifespan:
         self._task = asyncio.create_task(self._run(app), context=Context())
 
     async def complete(self, scope: Scope) -> Scope:
-        """Return a scope with the lifespan's state, once the start-up has ended."""
+        """Wait for the end of the start-up, and return a copy of ``scope`` with the lifespan's state."""
         await self._answered.wait()
         if self.failure is not None:
             raise StateError(f"the application's start-up has failed: {self.failure}")

@@ -24,7 +24,7 @@ UNKNOWN = ((b"rapid-outcome", b"unknown"),)
 DENIAL = "websocket.http.response"
 """The one extension of ASGI that is forwarded."""
 STREAM = b"stream "
-"""In place of a response, before the owner's address: the response follows in the request's tunnel."""
+"""Starts a call's result, followed by the owner's address, if the response follows in the tunnel."""
 _PLAIN = ("type", "http_version", "method", "scheme", "path", "root_path", "client", "server", "subprotocols")
 _BINARY = ("raw_path", "query_string")
 _FORWARDING = {"tunnel": int, "sender": str, "shard": str, "route": str, "trace": dict}
@@ -84,7 +84,7 @@ def decode_request(payload: bytes) -> tuple[Scope, bytes]:
 
 
 def encode_message(message: Message) -> bytes:
-    """Return any message of a connection as a payload, whose body is its ``body``, ``bytes`` or ``text``."""
+    """Encode an ASGI message as a payload. Its ``body``, ``bytes`` or ``text`` becomes the body."""
     head = {name: value for name, value in message.items() if name != "headers"}
     for name in ("body", "bytes", "text"):
         if (content := head.get(name)) is not None:
@@ -114,7 +114,7 @@ def encode_response(status: int, headers: Headers, body: bytes) -> bytes:
 
 
 def encode_unknown() -> bytes:
-    """Return the response to a request that its owner has begun and cannot finish."""
+    """Return the encoded 504 response for a request that the owner began but cannot finish."""
     return encode_response(504, UNKNOWN, b"The request may have been executed.")
 
 

@@ -38,32 +38,35 @@ WATCH_DELAY = 0.05
 FORWARDED_LIMIT = 16384
 """The most WebSockets and streams that a member serves for the others."""
 FULL = b"full"
-"""The answer to one more."""
+"""The owner's answer to a new connection when it has reached :data:`FORWARDED_LIMIT`."""
 ORDINARY = b"ordinary"
-"""The answer to a request that only accepts events: send it as a call, and its response will decide."""
+"""The owner's answer to a request that merely accepts events: resend it as an ordinary request."""
 
 _Task = asyncio.Task[Exception | None]
-"""Returns the application's exception: Sentry reports one that ends a task, but without its user."""
+"""A task that returns the application's exception. Sentry would report a raised one without its user."""
 
 
 @dataclass
 class Waiting:
-    """An ordinary request of this member's own server, in case that this member turns out to own it."""
+    """An ordinary request that this member's own server has received, and whose response is pending.
+
+    If this member owns the shard, the owner's side uses this object to reach the client directly.
+    """
 
     send: Send
     trace: Trace
     gone: asyncio.Event = field(default_factory=asyncio.Event)
     error: Exception | None = None
-    """The application's exception, which the server's task raises as that of any request."""
+    """The application's exception, which the server's task re-raises."""
     scope: Scope = field(default_factory=dict)
     """The application's copy of the request's scope."""
     stream: asyncio.Task[Any] | None = None
     """The application's task, once its response has become a stream."""
     is_answered: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when the call has returned. Until then its timeout may still answer the client."""
+    """Set when the call to the owner has ended. Until then, its timeout may still answer the client."""
 
     async def fail(self, host: Host, error: Exception, receive: Receive) -> None:
-        """Pass an exception to the server's task, or handle and report it if that has given up."""
+        """Pass an exception to the server's task, or handle and log it if that task no longer waits."""
         if not self.is_answered.is_set():
             self.error = error
             return
@@ -78,7 +81,7 @@ class Waiting:
                 report(error, self.scope)
 
     def restore(self, scope: Scope) -> None:
-        """Give the server's task what the application has left for the handler of its exception."""
+        """Copy the application's scope and context variables to the server's task, for error handlers."""
         scope.update(self.scope)
         self.trace.restore_variables()
 
@@ -92,7 +95,7 @@ class Waiting:
 
 @dataclass
 class _Term:
-    """A shard while it runs on this member, with its open WebSockets and streams."""
+    """One period in which this member runs a shard, with the shard's open WebSockets and streams."""
 
     token: rapid.FencingToken
     context: Context
@@ -104,7 +107,7 @@ class _Term:
 
 
 class _Caller:
-    """The member that waits for the response to an ordinary request."""
+    """The owner's record of the member that sent an ordinary request and awaits the response."""
 
     def __init__(
         self,
@@ -125,13 +128,13 @@ class _Caller:
         self._timers = [self._loop.call_later(timeout, self.gone.set)]
 
     def takes_stream(self, has_events: bool) -> bool:
-        """Return whether the caller can pass a stream on. Members of 0.3.0 cannot."""
+        """Return whether the calling member can relay a streamed response. Members of 0.3.0 cannot."""
         return "sender" in self.forwarding and bool(
             self.forwarding.get("events" if has_events else "streams")
         )
 
     def watch(self) -> None:
-        """Have a disconnect of the client reported here."""
+        """Open a tunnel to the calling member after a delay, to learn if the client disconnects."""
         if "sender" in self.forwarding and self.local is None and len(self._timers) == 1:
             self._timers.append(self._loop.call_later(WATCH_DELAY, self.open_tunnel))
 
@@ -176,7 +179,7 @@ class Owner:
         self._timeout = timeout
         self._body_limit = body_limit
         self._terms: dict[str, tuple[Any, _Term]] = {}
-        """By the ``repr`` of the shard, which is how other members name it."""
+        """The running shards, keyed by ``repr(shard)``, which is how other members name a shard."""
         self._forwarded = 0
 
     async def hold(self, shard: Any, token: rapid.FencingToken) -> None:
@@ -214,7 +217,10 @@ class Owner:
                 caller.tunnel.close()
 
     async def _run_request(self, shard: Any, scope: Scope, body: bytes, caller: _Caller) -> bytes:
-        """Run the application on a task that can outlive the call: a hand-off waits for calls only."""
+        """Run the application for one request, and return the encoded response or the ``STREAM`` marker.
+
+        The application has its own task, so that a stream can outlive the call: a hand-off waits for calls.
+        """
         early: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
         async def begin(has_events: bool) -> Send | None:
@@ -255,7 +261,7 @@ class Owner:
                     await caller.local.fail(self._host, error, response.receive)  # its clean-up has failed
 
     async def _record(self, scope: Scope, response: Recorder, caller: _Caller) -> Exception | None:
-        """Run the application, and return its exception, unless that only says that the client has gone."""
+        """Run the application into the recorder, and return its exception, ignoring a client disconnect."""
 
         async def run(scope: Scope, receive: Receive, send: Send) -> None:
             try:
@@ -277,7 +283,10 @@ class Owner:
     def _begin_stream(
         self, shard: Any, scope: Scope, caller: _Caller, task: asyncio.Task[Any]
     ) -> Send | bytes:
-        """Make a request one of its shard's connections, and return its ``send``; or return a refusal."""
+        """Register a request as a stream of its shard, and return the stream's ``send`` function.
+
+        If the stream cannot begin, return an encoded error response instead.
+        """
         _, term = self._terms.get(repr(shard), (None, None))
         if caller.local is None and self._forwarded >= FORWARDED_LIMIT:
             self._services.count("connections_not_forwarded")
@@ -324,7 +333,10 @@ class Owner:
         return b""
 
     async def connect(self, shard: Any, scope: Scope, receive: Receive, send: Send, trace: Trace) -> bytes:
-        """Run a WebSocket or a stream of this member's server, and return how it has ended, or raise."""
+        """Serve a WebSocket or a stream from this member's own server, and return ``DONE`` or ``MOVED``.
+
+        Raises the application's exception.
+        """
         task = await self._run_connection(
             shard, scope, lambda: _serve_local(self._app, scope, receive, send, trace)
         )
@@ -345,7 +357,10 @@ class Owner:
     async def _run_connection(
         self, shard: Any, scope: Scope, serve: Callable[[], Coroutine[Any, Any, Exception | None]]
     ) -> _Task | None:
-        """Run a connection under its shard's lease, and return its ended task; or None without the shard."""
+        """Run a connection under its shard's lease, and return the finished task.
+
+        Returns None if the shard does not run on this member.
+        """
         if repr(shard) not in self._terms:
             return None
         _, term = self._terms[repr(shard)]
@@ -378,7 +393,7 @@ async def _serve_local(
 
 
 def has_moved(task: _Task) -> bool:
-    """Return whether a connection's task has ended with its shard."""
+    """Return whether a connection's task was cancelled or lost its lease, as when its shard moves."""
     return task.cancelled() or isinstance(task.result(), LeaseLost)
 
 

@@ -1,6 +1,6 @@
 """Buffers the response to an ordinary request, until it is complete or turns out to be a stream.
 
-The response decides that, never the request: a client must not choose its own timeout and limits.
+Only the response decides whether to stream, because a client must not choose its own timeout and limits.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from rapid.integrations.asgi.messages import (
 )
 
 BeginStream = Callable[[bool], Awaitable[Send | None]]
-"""Takes whether the response has events. Returns where a stream goes, or None when it may not be one."""
+"""Starts a stream, given whether it is an event stream. Returns its ``send``, or None if refused."""
 
 
 class Recorder:
-    """The ``receive`` and ``send`` of an ordinary request.
+    """Provides ``receive`` and ``send`` for an ordinary request, and buffers the application's response.
 
     ``gone`` is set once nobody waits for the response. ``watch`` is called whenever the application waits for
-    that.
+    the client's disconnect.
     """
 
     def __init__(
@@ -50,7 +50,8 @@ class Recorder:
     async def receive(self) -> Message:
         if self._unread:
             return self._unread.pop()
-        if not self._gone.is_set():  # without a wait otherwise: is_disconnected() cancels any
+        # Otherwise return without awaiting, since is_disconnected() cancels any wait.
+        if not self._gone.is_set():
             self._watch()
             await self._gone.wait()
         return {"type": "http.disconnect"}
@@ -80,7 +81,7 @@ class Recorder:
             raise StateError("the application returned without finishing its response")
 
     def encode(self) -> bytes:
-        """Return the response, once the application has ended."""
+        """Return the encoded response after the application has ended, or a 504 if it is incomplete."""
         if self.is_complete:
             return encode_response(self.start["status"], self.start["headers"], bytes(self.body))
         return encode_unknown()
@@ -105,7 +106,7 @@ class Recorder:
             raise ConnectionResetError("the client has disconnected")
 
     async def _try_stream(self) -> bool:
-        """Pass the response so far on as a stream, unless it has a fixed length. Return whether it is one."""
+        """Switch from buffering to streaming, unless the length is fixed. Return whether that succeeded."""
         if header(self.start, b"content-length"):
             return False
         self.stream = await self._begin(self._has_events)

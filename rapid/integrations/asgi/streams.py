@@ -35,7 +35,7 @@ _PRIVATE_CODES = 3000
 
 
 class Client:
-    """A client's connection. It limits the request's body, and ends properly when the application cannot."""
+    """Wraps a client's ASGI connection, to limit the request body and to finish unfinished responses."""
 
     def __init__(
         self, scope: Scope, receive: Receive, send: Send, body_limit: int, unknown: UnknownOutcomes
@@ -80,7 +80,10 @@ class Client:
         await self._send(message)
 
     async def finish(self, how: bytes) -> None:
-        """Tell the client what the application has not."""
+        """Send the error response or the close that the application did not send.
+
+        ``how`` says how the application ended: ``DONE``, ``FAILED``, or anything else if the shard is gone.
+        """
         last, kind = self._last, self._last["type"]
         is_open = kind in ("websocket.accept", "websocket.send")
         if self._is_gone or (how == DONE and not (self.is_too_large or is_open)):
@@ -92,7 +95,7 @@ class Client:
         elif not kind:  # also for a WebSocket: closing its handshake means 403, after which clients give up
             await self.answer_unknown("the owner has stopped serving the shard, or does not answer")
         elif is_open:  # also after a return, or daphne would leave it open
-            with suppress(OSError, RuntimeError):  # the client has gone, and nobody has read of that
+            with suppress(OSError, RuntimeError):  # the client has disconnected unnoticed
                 await self.close(*_CLOSES.get(how, (_SERVICE_RESTART, "the shard moved")))
         elif self._is_events and how != FAILED and last.get("more_body", kind == "http.response.start"):
             # clients of events reconnect; another response stays unfinished, so its client sees an error
@@ -139,7 +142,10 @@ async def relay(client: Client, tunnel: Tunnel) -> None:
 
 
 async def download(client: Client, tunnel: Tunnel, is_over: Callable[[], bool]) -> None:
-    """Pass the owner's messages to a client, until either ends. ``is_over`` tells that the client has."""
+    """Relay the owner's messages to a client, until the tunnel ends or the client disconnects.
+
+    ``is_over`` returns whether the client has disconnected.
+    """
     try:
         while (message := await _receive(tunnel)) is not None:
             try:

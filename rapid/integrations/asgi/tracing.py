@@ -23,17 +23,17 @@ from rapid.integrations.asgi.messages import Application, Receive, Scope, Send
 _SENTRY, _OPENTELEMETRY = "sentry", "opentelemetry"
 _SENTRY_ASGI = "sentry_sdk.integrations.asgi"
 _OPERATION = "rapid.forwarded"
-"""Replaces ``http.server`` on the owner, by which Sentry counts requests."""
+"""The Sentry operation on the owner. It is not ``http.server``, or Sentry would count the request twice."""
 
 
 class Trace:
-    """The span, the scopes and the context variables of a request, on the present task."""
+    """Captures the current request's OpenTelemetry span and Sentry scopes, for use on another task."""
 
     def __init__(self, scope: Scope) -> None:
         self.telemetry = {TELEMETRY: scope[TELEMETRY]} if TELEMETRY in scope else {}
-        """The entries that a copy of the request's scope needs in this process."""
+        """FastAPI's telemetry entry, to be added to a copy of the request's scope in this process."""
         self.forwarding: dict[str, Any] = {}
-        """The fields of the request with which :func:`continue_trace` goes on in another process."""
+        """The fields sent with a forwarded request, from which :func:`continue_trace` resumes the trace."""
         carrier: dict[str, dict[str, str]] = {}
         self._variables: dict[ContextVar[Any], object] = {}
         self._span: Any = None
@@ -41,7 +41,7 @@ class Trace:
         self._sentry = sentry = find_sentry()
         if sentry is not None:
             self._scopes = sentry.get_isolation_scope(), sentry.get_current_scope()
-            if _find_sentry_span(sentry) is not None:  # otherwise these would be the process' own trace
+            if _find_sentry_span(sentry) is not None:  # otherwise the headers would name the process's trace
                 carrier[_SENTRY] = dict(sentry.get_current_scope().iter_trace_propagation_headers())
             # while this is set, a mounted application begins no scopes and no transaction of its own
             applied = getattr(sys.modules.get(_SENTRY_ASGI), "_asgi_middleware_applied", None)
@@ -56,7 +56,7 @@ class Trace:
             self.forwarding["trace"] = carrier
 
     def needs_route(self) -> bool:
-        """Return whether anything records the request's name."""
+        """Return whether tracing or telemetry is active, and so needs the request's route as a name."""
         return "trace" in self.forwarding or bool(self.telemetry)
 
     def name(self, scope: Scope, route: str) -> None:
@@ -101,12 +101,15 @@ class Trace:
             raise
 
     def restore_variables(self) -> None:
-        """Set those variables on the task that handles the exception, as if the application had run on it."""
+        """Set the context variables saved by :meth:`keep_variables` on the current task."""
         for variable, value in self._variables.items():
             variable.set(value)
 
     def record(self, host: Host, error: Exception, scope: Scope) -> None:
-        """Report an exception that is too late for the layers of its request. The trace must be resumed."""
+        """Report an exception to Sentry and OpenTelemetry after its request has been answered.
+
+        Call this inside :meth:`resume`.
+        """
         if self._sentry is not None:
             self._sentry.capture_exception(error)
         if not host.log_exception(error, scope) and self._span is not None and not _is_recorded(error):
@@ -116,7 +119,7 @@ class Trace:
 
 
 def continue_trace(host: Host, app: Application, forwarding: Scope) -> Application:
-    """Return an application that runs a forwarded request in a span and in scopes of its own."""
+    """Wrap ``app`` so that a forwarded request continues its trace, in a new span and new Sentry scopes."""
     carrier = forwarding.get("trace", {})
     if _OPENTELEMETRY in carrier and "opentelemetry.trace" in sys.modules:
         app = _in_span(host, app, carrier[_OPENTELEMETRY], forwarding.get("route"))
@@ -181,7 +184,10 @@ def _find_sentry_span(sentry: Any) -> Any:
 
 
 def _is_recorded(error: Exception) -> bool:
-    """Return whether an exception has passed FastAPI's instrumentation, as that of a background task does."""
+    """Return whether OpenTelemetry's FastAPI instrumentation has already seen this exception.
+
+    That is the case for the exception of a background task.
+    """
     modules = (frame.f_globals.get("__name__") for frame, _ in walk_tb(error.__traceback__))
     return "opentelemetry.instrumentation.fastapi" in modules
 
@@ -197,7 +203,7 @@ def _name_span(scope: Scope, route: str | None) -> str:
 
 
 def find_route(routes: Iterable[Any], scope: Scope) -> str | None:
-    """Return the path of the route of Starlette or FastAPI that takes a request, with its placeholders."""
+    """Return the path template of the Starlette or FastAPI route that matches a request, or None."""
     # newer releases of FastAPI keep included routers nested
     for route in getattr(sys.modules.get("fastapi.routing"), "iter_route_contexts", iter)(routes):
         if not hasattr(route, "path_regex") and not hasattr(route, "host_regex"):

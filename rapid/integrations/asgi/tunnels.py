@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from rapid._member.runtime.services import Services
 
 WINDOW = 256 * 1024
-"""Bytes that a tunnel may send ahead of its reader. One larger message passes alone."""
+"""Bytes that a tunnel may send ahead of its reader. A single message may exceed this window."""
 OVERHEAD = 256
-"""Bytes that a message counts beyond its length, so that tiny ones are bounded too."""
+"""Bytes added to each message's length for flow control, so that the number of tiny messages is bounded."""
 BATCH_BYTES = 256 * 1024
 HEARTBEAT = 2.0
 """Seconds between the calls to a peer while its tunnels are idle."""
@@ -37,12 +37,12 @@ SILENCE_TIMEOUT = 10.0
 """Seconds without an answer after which the tunnels to a peer break."""
 RETRY_PAUSE = 0.1
 SLOWEST_LINK = 100_000
-"""Bytes per second that the timeout of a call allows for."""
+"""The lowest bandwidth, in bytes per second, that the timeout of a call allows for."""
 CLOSE_TIMEOUT = 2.0
 """Seconds that the last frames may take at the shutdown."""
 
 BROKEN = b"broken"
-"""The reason of a tunnel whose peer is gone, or has forgotten it."""
+"""The end reason of a tunnel whose peer is gone, or no longer knows the tunnel."""
 
 _DATA, _CREDIT, _END = range(3)
 _FRAME = struct.Struct("<QIBI")
@@ -74,7 +74,7 @@ class Tunnel:
         return self.post(data)
 
     def post(self, data: bytes) -> bool:
-        """Send a message at once. Return False when the tunnel has ended."""
+        """Queue a message without waiting for the window. Return False when the tunnel has ended."""
         if self.reason is None:
             self._credit -= len(data) + OVERHEAD
             self._put(_DATA, data)
@@ -110,7 +110,7 @@ class Tunnel:
         self.close()
 
     def close(self, reason: bytes = BROKEN) -> None:
-        """End the tunnel, and tell the peer after the messages so far. Idempotent."""
+        """End the tunnel, and notify the peer after the messages already queued. Idempotent."""
         if self.reason is None:
             self._put(_END, reason)
             self.end(reason)
@@ -128,7 +128,7 @@ class Tunnel:
                 self.on_end()
 
     def accept(self, number: int, kind: int, payload: bytes) -> None:
-        """Take a frame, unless it is repeated."""
+        """Process a frame from the peer, and ignore duplicates."""
         if kind == _END:  # frames before it are missing when the peer has given up
             self.end(payload if number == self._received else BROKEN)
         elif number == self._received:
@@ -149,14 +149,14 @@ class Tunnel:
 
 
 class _Link:
-    """The tunnels to one peer, and their frames that it has not confirmed."""
+    """The tunnels to one peer, and the queue of frames that the peer has not yet acknowledged."""
 
     def __init__(self, peer: Member) -> None:
         self.peer = peer
         self.tunnels: dict[int, Tunnel] = {}
         self.frames: deque[bytes] = deque()
         self.ending: set[int] = set()
-        """The closed tunnels whose last frames are queued. The peer must not give them up before those."""
+        """The ids of closed tunnels with frames still queued. They must not be reported as unknown."""
         self.filled = asyncio.Event()
 
     def put(self, frame: bytes) -> None:
@@ -173,7 +173,7 @@ class _Link:
         return batch
 
     def ping(self, count: int) -> None:
-        """Ping so many tunnels, the oldest first."""
+        """Ping up to ``count`` tunnels that the peer knows, the oldest first."""
         for tunnel in islice((one for one in self.tunnels.values() if one.is_known), count):
             tunnel.ping()
 
@@ -208,7 +208,7 @@ class Tunnels:
         self._services.count("malformed:call")
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """Run a task until :meth:`close`, outside of any shard's lease."""
+        """Start a task that runs outside of any shard's lease, and that :meth:`close` cancels."""
         task = self._loop.create_task(coroutine, context=self._context.copy())
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
@@ -217,7 +217,7 @@ class Tunnels:
         """Send the last frames, and end all tunnels."""
         self._closing = True
         try:
-            await asyncio.sleep(0)  # connections that were cancelled with their shards give their reason
+            await asyncio.sleep(0)  # let connections cancelled with their shards set their end reason
             for tunnel in list(self.by_id.values()):
                 tunnel.close()
             for link in self._links.values():
@@ -230,10 +230,10 @@ class Tunnels:
                 task.cancel()
 
     def connect(self, tunnel: Tunnel, peer: Member) -> None:
-        """Give a tunnel its peer, unless it has one or has ended. It breaks when that member is gone."""
+        """Attach an open, unattached tunnel to a peer. The tunnel breaks when the peer leaves the view."""
         if tunnel.link is not None or tunnel.reason is not None:
             return
-        peer = Member(peer.endpoint, peer.node_id)  # equal through updates of its metadata
+        peer = Member(peer.endpoint, peer.node_id)  # without metadata, which may change
         link = tunnel.link = self._links.get(peer) or _Link(peer)
         link.tunnels[tunnel.id] = tunnel
         if peer not in self._links:
@@ -275,7 +275,7 @@ class Tunnels:
                 ):
                     return
                 if self._loop.time() >= pinged_at + HEARTBEAT:
-                    # a peer that saw this member removed has forgotten all tunnels, so the oldest one tells
+                    # A peer that saw this member removed has forgotten all tunnels, so one ping is enough.
                     pinged_at = self._loop.time()
                     link.ping(1)
                 try:
@@ -310,7 +310,7 @@ class Tunnels:
         forgotten = [link.tunnels[one] for (one,) in _ID.iter_unpack(unknown) if one in link.tunnels]
         for tunnel in forgotten:
             tunnel.end(BROKEN)
-        if forgotten:  # the others may be, too
+        if forgotten:  # the peer may have forgotten the others too
             link.ping(len(link.tunnels))
 
 

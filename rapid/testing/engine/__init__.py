@@ -1,1 +1,1 @@
-"""What runs beneath :class:`rapid.testing.VirtualNetwork`: time, processes, event loops and wires."""
+"""The engine of :class:`rapid.testing.VirtualNetwork`: simulated time, processes, event loops and links."""

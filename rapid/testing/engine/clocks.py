@@ -13,13 +13,13 @@ from rapid._member.runtime.services.environment import environment
 from rapid.testing.engine.escapes import refuse
 
 _UNTOUCHED = (sys.stdlib_module_names - {"time"}) | {"_pytest", "pytest_timeout", "rapid"}
-"""Packages that import a clock by name for real waits, which would never end on a clock that stands still."""
+"""Packages that are not patched: they import a clock by name for real waits, which must see real time."""
 
 
 class _StandIn:
     """Replaces a function of ``time``. Code may keep it after the run, and then gets the real time.
 
-    It is no function, which would become a method where a class has it as an attribute.
+    This is an object because a function would become a method when stored as a class attribute.
     """
 
     def __init__(self, name: str, virtual: Callable[..., object]) -> None:
