@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from rapid._member.transport.handshake import CLOSED, CLOSED_UNEXPLAINED, is_tls_mismatch
+from rapid._member.transport.reachability import Outage
 from rapid.overlay.member import Endpoint
 from rapid.protocol.frozen_texts import find_required_setting
 from rapid.protocol.reasons import Cause, Reason, combine, get_causes
@@ -110,16 +111,17 @@ def explain_slow_write(file: str, seconds: float) -> str:
 
 def explain_gil_wait(how_long: str, obstacle: str | None, settings: str) -> str:
     """Describe the library's wait for the GIL, with its remedies: an ``obstacle``, and other ``settings``."""
-    remedy = f"move long calls to another process, or {settings}"
+    remedy = f"move long calls to another process (spawn or forkserver), or {settings}"
     remedies = f"{obstacle}; otherwise {remedy}" if obstacle else remedy
     return f"the interpreter was busy: the library waited for the GIL for {how_long}; {remedies}"
 
 
-def explain_outage(failed_peers: Mapping[Endpoint, str]) -> str | None:
-    """Name the network as the cause, if connections to members have failed."""
-    if not failed_peers:
-        return None
-    return f"the network failed: this member could not reach {list_failures(failed_peers)}"
+def explain_outage(outages: Mapping[Endpoint, Outage]) -> str | None:
+    """Name the network or stopped processes as the cause, if connections to members have failed."""
+    failures = list_failures({peer: outage.reason for peer, outage in outages.items()})
+    if not all(outage.refused for outage in outages.values()):
+        return f"the network failed: this member could not reach {failures}"
+    return f"other members have stopped, or their hosts reject this one: {failures}" if outages else None
 
 
 def explain_verdict(verdict: str | None) -> str | None:

@@ -27,6 +27,8 @@ TEXT = 600
 """The most characters of each text."""
 OBSERVERS = 10
 """The most observers that are named for one failure."""
+HEARD_WITHIN = 2
+"""Probe intervals for which a message shows that its sender runs."""
 RECENT = 600.0
 """Seconds for which removals, evictions and other clusters are reported."""
 
@@ -102,6 +104,8 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
     # the transport has the event loop's clock, which stands still while the machine sleeps
     loop_now, view = transport.loop.time(), feed.view
     callers = {stream.sender for stream in transport.inbound if loop_now - stream.last_received < 10}
+    since = loop_now - HEARD_WITHIN * check.options.settings.probe_interval
+    heard = {stream.sender for stream in transport.inbound if stream.sender and stream.last_received > since}
     others = (
         []
         if check.other_cluster is None or now - check.other_cluster[0] > RECENT
@@ -112,6 +116,7 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
         "other_clusters": _as_texts(
             filter(None, [feed.conditions.outranked.contact, *(it.endpoint for it in others)])
         ),
+        "heard_from": _as_texts(sorted(heard)[:ROWS]),  # a sample is enough: each member probes several
         "unreachable": [
             {
                 "endpoint": str(peer),
@@ -125,7 +130,7 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
         "departures": [
             {"endpoint": str(one.removal.endpoint), "age": round(now - one.at, 1)}
             for one in reversed(feed.journal.removals)
-            if now - one.at < RECENT and (one.removal.left or one.removal.node_id in check.planned_stops)
+            if now - one.at < RECENT and (one.removal.left or _was_planned(check, one))
         ],
         "refused_joiners": [
             {
@@ -184,7 +189,7 @@ def _is_durable(view: View | None, peer: Endpoint) -> bool:
 def _was_planned(check: Watchdog, removed: Removed) -> bool | None:
     """Return whether a removed member was stopped in good order; None if this one would not have heard."""
     removal, me = removed.removal, check.driver.transport.me
-    if removal.node_id in check.planned_stops:
+    if (removal.node_id, removed.version) in check.planned_stops:
         return True
     has_observed = any(heard.alert.observer == me for heard in removed.reports)
     return None if is_durable(Member(removal.endpoint, removal.node_id)) and not has_observed else False

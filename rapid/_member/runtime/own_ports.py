@@ -1,7 +1,8 @@
-"""Names the holder of a port that is in use, if it is a member of the same program."""
+"""Names the holder of a port that is in use, or the likely one."""
 
 from __future__ import annotations
 
+import errno
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
@@ -14,6 +15,11 @@ if TYPE_CHECKING:
     from rapid._member.transport.transport import Transport
     from rapid.overlay.member import Endpoint
 
+ORPHAN = (
+    "if no other program uses the port, a forked child of an earlier member, such as a worker of a process"
+    " pool, may still hold it: end that child, and create processes by spawn or forkserver"
+)
+
 _bound: WeakKeyDictionary[Transport, Endpoint] = WeakKeyDictionary()
 
 
@@ -22,7 +28,8 @@ async def bind_port(transport: Transport, listen: Endpoint) -> Endpoint:
     try:
         bound = _bound[transport] = await transport.bind(listen)
     except BindError as error:
-        if getattr(error.__cause__, "errno", None) in IN_USE and (holder := _describe_holder(listen)):
+        code = getattr(error.__cause__, "errno", None)
+        if code in IN_USE and (holder := _describe_holder(listen) or ORPHAN * (code == errno.EADDRINUSE)):
             raise BindError(f"{error}; {holder}") from error.__cause__
         raise
     return bound

@@ -1,13 +1,14 @@
-"""Recognizes the two processes of a development server that reloads the application after each edit.
+"""Recognizes the processes of web servers in which no member should start.
 
-The *supervisor* imports the application once, and then only restarts the process that serves it. A member
-that was started by that import keeps running the code of that time.
+The *supervisor* of a development server imports the application once, and then only restarts the process
+that serves it. A member that was started by that import keeps running the code of that time.
 """
 
 from __future__ import annotations
 
 import os
 import signal
+import sys
 
 _VARIABLES = {
     "werkzeug._reloader": "WERKZEUG_RUN_MAIN",
@@ -35,3 +36,18 @@ def is_supervisor() -> bool:
 def is_supervised() -> bool:
     """Return whether the reloader of Flask or Django has started this process."""
     return any(os.environ.get(variable) == "true" for variable in _VARIABLES.values())
+
+
+def find_uwsgi_problem() -> str | None:
+    """Return why a member cannot work in this process of uWSGI, with the options that it needs."""
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "masterpid"):
+        return None
+    problems = []
+    # uWSGI forks without Python's hooks, so a worker may inherit a GIL that the library's thread holds
+    master = uwsgi.masterpid()
+    if master == os.getpid() or not (master or uwsgi.worker_id() or uwsgi.numproc == 1):
+        problems.append("uWSGI will fork its workers from this process, and they may hang: set lazy-apps")
+    if not getattr(uwsgi, "has_threads", True):
+        problems.append("uWSGI stops the member's thread between requests: set enable-threads")
+    return "; ".join(problems) or None

@@ -75,8 +75,8 @@ class Watchdog:
         self.unreachable: dict[Endpoint, Outage] = {}
         self.mismatches: dict[Endpoint, str] = {}
         """The peers whose secret or TLS differs, each with the error."""
-        self.planned_stops: BoundedDict[NodeId, None] = BoundedDict(REMOVALS)
-        """The removed members that had announced their stop."""
+        self.planned_stops: BoundedDict[tuple[NodeId, int], None] = BoundedDict(REMOVALS)
+        """The removals after an announced stop, each with its version: a durable voter keeps its node id."""
         self.other_cluster: tuple[float, OtherClusterFound] | None = None
         """The last other cluster that was found, and when."""
         self.started_at = self.installed_at = 0.0
@@ -111,6 +111,9 @@ class Watchdog:
         if (risk := find_risk(self.options.seeds)) is not None:
             log.report(logging.WARNING, "the selector may split a rollout", reason=risk)
             self.feed.conditions.problems["selector"] = risk
+        if (problem := reloaders.find_uwsgi_problem()) is not None:
+            log.report(logging.WARNING, "uWSGI is not configured for a member", reason=problem)
+            self.feed.conditions.problems["uwsgi"] = problem
 
     def await_join(self) -> None:
         """Begin the wait after which the member says why it has not joined."""
@@ -140,7 +143,7 @@ class Watchdog:
                 self._check_founding()
                 self._check_loopback(configuration.size)
                 if cut is not None:
-                    self._follow_cut(cut)
+                    self._follow_cut(cut, configuration.version)
                 if self.unreachable:
                     self._set_unreachable(
                         {at: it for at, it in self.unreachable.items() if at in configuration}
@@ -164,11 +167,11 @@ class Watchdog:
                 return cause
         return ""
 
-    def _follow_cut(self, cut: Cut) -> None:
+    def _follow_cut(self, cut: Cut, version: int) -> None:
         transport = self.driver.transport
         for removal in cut.removed:
             if transport.outages.take_stop(removal.endpoint):
-                self.planned_stops[removal.node_id] = None
+                self.planned_stops[removal.node_id, version] = None
         for joiner in cut.joined:
             transport.outages.reached(joiner.endpoint)  # its predecessor had failed
             transport.refusals.admitted(joiner.endpoint)
@@ -397,11 +400,14 @@ class Watchdog:
 
     def _explain_eviction(self) -> str:
         stalls, kept, pause = self.driver.stalls, PAUSE_KEPT * self._interval, PAUSE * self._interval
+        stalls.check()  # so that a pause ends before the eviction that it explains
+        if evictions := self.feed.journal.evictions:  # earlier events concern an earlier membership
+            kept = min(kept, clock() - evictions[-1][0])
         verdict = main_reason(self.feed.journal.reports_about(self._node_id)) if self._node_id else None
         seen, earlier = self._last_outages  # the news of an eviction comes when the network works again
         outages = (earlier if clock() - seen < kept else {}) | self._find_outages()
         view = self.feed.view
-        failed = {at: outage.reason for at, outage in outages.items() if view is not None and at in view}
+        failed = {at: outage for at, outage in outages.items() if view is not None and at in view}
         delays = stalls.explain_crowding(kept, pause) or stalls.disk.explain(kept)
         return (
             stalls.explain_stall(kept, pause)
@@ -416,7 +422,7 @@ class Watchdog:
         """Return the likely reason why the lease was not renewed in time. Thread-safe."""
         stalls, lease = self.driver.stalls, self.lease.durations.held
         seen, outages = self._last_outages
-        failed = {at: outage.reason for at, outage in outages.items() if clock() - seen < lease}
+        failed = outages if clock() - seen < lease else {}
         view, durable = self.feed.view, self._has_durable_voters()
         if durable and view and 2 * sum(one.endpoint in failed for one in view.voters) < len(view.voters):
             failed = {}  # a failed member has only caused the view that the voters are writing

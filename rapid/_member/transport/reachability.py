@@ -51,6 +51,8 @@ class Outage(NamedTuple):
     first: float
     last: float
     reason: str
+    refused: bool = False
+    """Whether the peer's host has refused or closed the last connection, so that the network works."""
 
 
 class Outages:
@@ -62,11 +64,11 @@ class Outages:
         self._mismatches = BoundedDict[Endpoint, Outage](PEERS_LIMIT)
         self._stops = BoundedDict[Endpoint, float](PEERS_LIMIT)
 
-    def failed(self, peer: Endpoint, reason: str) -> None:
+    def failed(self, peer: Endpoint, reason: str, *, refused: bool = False) -> None:
         """Record that a connection has broken, or has not opened."""
         if peer not in self._outages:  # it has answered since its stop, so this is another process
             self._stops.pop(peer, None)
-        self._extend(self._outages, peer, reason)
+        self._extend(self._outages, peer, reason, refused or reason in (REFUSED, STOPPED, CLOSED))
         if reason == STOPPED:
             self._stops[peer] = self._clock()
         elif is_tls_mismatch(reason):
@@ -92,10 +94,12 @@ class Outages:
         at = self._stops.pop(peer, None)
         return at is not None and self._clock() - at < FORGET_AFTER
 
-    def _extend(self, outages: dict[Endpoint, Outage], peer: Endpoint, reason: str) -> None:
+    def _extend(
+        self, outages: dict[Endpoint, Outage], peer: Endpoint, reason: str, refused: bool = False
+    ) -> None:
         now, before = self._clock(), outages.get(peer)
         goes_on = before is not None and now - before.last < FORGET_AFTER
-        outages[peer] = Outage(before.first if before and goes_on else now, now, simplify(reason))
+        outages[peer] = Outage(before.first if before and goes_on else now, now, simplify(reason), refused)
 
     def _prune(self, outages: dict[Endpoint, Outage]) -> dict[Endpoint, Outage]:
         oldest = self._clock() - FORGET_AFTER

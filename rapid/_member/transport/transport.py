@@ -462,7 +462,7 @@ class Transport:
         if refused:
             self.busy_peers.forget(endpoint)
         self.stats["streams_failed"] += 1
-        self.outages.failed(endpoint, reason)
+        self.outages.failed(endpoint, reason, refused=refused)
         self._failures.pop(endpoint, None)
         self._failures[endpoint] = asyncio.get_running_loop().time(), reason
         if len(self._failures) > FAILURES_LIMIT:

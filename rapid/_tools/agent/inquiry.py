@@ -83,7 +83,7 @@ _SHAPE: dict[str, Any] = {
     **dict.fromkeys(("witness", "warming_up"), _Added(bool, False)),
     **dict.fromkeys(("sick", "certificates_rejected"), _Added(_TEXT, None)),
     **dict.fromkeys(("founding_problem", "loopback_problem"), _Added(_TEXT, None)),
-    **{key: _Added([str], []) for key in ("secret_warnings", "health_check_differs")},
+    **{key: _Added([str], []) for key in ("secret_warnings", "health_check_differs", "heard_from")},
     "tls_mismatches": _Added([{"endpoint": str, "reason": str}], []),
     "stalls": _Added([{"age": _NUMBER, "gil": bool, "reason": str}], []),
     "slow_writes": _Added([{"age": _NUMBER, "file": str, "seconds": _NUMBER}], []),

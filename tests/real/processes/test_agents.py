@@ -244,7 +244,8 @@ async def test_an_agent_whose_port_is_in_use_ends_with_one_line(fleet: Fleet) ->
     second = await fleet.start("--listen", str(first))
     await until(fleet, lambda: second.ended)
     assert second.status == 1
-    assert list(second.last_words) == [f"rapid agent: cannot listen on {first}: Address already in use"]
+    (line,) = second.last_words
+    assert line.startswith(f"rapid agent: cannot listen on {first}: Address already in use")
 
 
 async def test_waiting_ends_at_once_when_a_process_fails(fleet: Fleet) -> None:

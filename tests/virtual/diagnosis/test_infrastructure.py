@@ -1,13 +1,16 @@
 """With slow or broken infrastructure, the log and ``rapid status`` name the cause, and no other.
 
 A row sets up its fault and returns the arguments of ``rapid status``. ``SIGNS`` has the words of each cause,
-also of those that no row has, but that a member could blame by mistake.
+also of those that no row has, but that a member could blame by mistake. The rows that need only members and a
+network are in stories.py, and run in virtual time.
 """
 
 import asyncio
 import logging
 import re
 import socket
+import subprocess
+import sys
 import time
 from contextlib import AsyncExitStack, suppress
 from types import SimpleNamespace
@@ -26,7 +29,9 @@ from tests.member.transport.name_server import SERVICE, name_server
 from tests.member.transport.tls import test_bundles as pki
 from tests.real.platforms import test_slow_refusal as windows
 from tests.support.ports import free_port
+from tests.support.processes import started
 from tests.support.waiting import until
+from tests.virtual.diagnosis import stories
 
 status = test_status.status
 
@@ -248,3 +253,35 @@ async def test_status_blames_its_own_name_service_and_not_the_host(status, names
         stop_name_server(monkeypatch)
     _, output = await status("shop.test:7400", "--timeout", 0.2)
     assert find_causes([" ".join(output.split())]) == {"name service"}, output
+
+
+@pytest.mark.parametrize("story", stories.STORIES, ids=lambda story: story.__name__)
+def test_a_story_names_its_cause_and_no_other(story):
+    told, (right, wrong) = stories.tell(story), stories.STORIES[story]
+    for sign in right:
+        assert any(re.search(sign, line) for line in told), (sign, told)
+    assert not [line for line in told if re.search(wrong, line)]
+
+
+FORKS_AND_DIES = """
+import asyncio, os, signal, sys, rapid
+async def main():
+    async with rapid.Cluster("127.0.0.1:0") as cluster:
+        if not os.fork():
+            os.read(0, 1)  # until the test closes the pipe
+            os._exit(0)
+        print(cluster.endpoint, flush=True)
+        os.kill(os.getpid(), signal.SIGKILL)
+asyncio.run(main())
+"""
+
+
+@pytest.mark.linux
+async def test_an_orphan_that_holds_the_port_is_named(status):
+    with started(sys.executable, "-c", FORKS_AND_DIES, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as dead:
+        address = (await asyncio.to_thread(dead.stdout.readline)).decode().strip()
+        await asyncio.to_thread(dead.wait)
+        with pytest.raises(rapid.BindError, match="forked child.*spawn or forkserver"):
+            await rapid.Cluster(address).start()
+        _, output = await status(address, "--timeout", 0.2)
+        assert "forked child" in " ".join(output.split())

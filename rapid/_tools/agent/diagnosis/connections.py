@@ -24,7 +24,8 @@ _FAILURE_REMEDIES = {
     ),
     Failure.SILENT: (
         "The host is down, the process is suspended or overloaded, or the network loses the request. With"
-        " TLS, a call that holds the GIL looks the same. So does a stopped process behind Windows Firewall."
+        " TLS, a call that holds the GIL looks the same. So does a stopped process behind Windows Firewall,"
+        " or one whose forked child still holds the port."
     ),
     Failure.TLS: (
         "Give this command the members' secret or certificates; during a rotation, both secrets. If they use"
@@ -36,7 +37,11 @@ _FAILURE_REMEDIES = {
 }
 _BUSY_REMEDY = (
     "If it has a state file, check that disk. Otherwise a call holds the GIL there. Wait for it, or move it"
-    " to another process; see busy_timeout."
+    " to another process (spawn or forkserver); see busy_timeout."
+)
+_HEARD_REMEDY = (
+    "Other members still hear from it, so it runs, but accepts no connection from this command. Check"
+    " whether it has reached its limit of open files, and the firewall between this command and it."
 )
 _SAME_TLS = (
     "Restart the misconfigured members with the same secret or certificates as the others. During a"
@@ -97,16 +102,17 @@ def find_tls_problems(facts: Facts) -> Iterator[Finding]:
 
 
 def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
-    groups: dict[tuple[Failure | None, str], list[Answer]] = defaultdict(list)
+    groups: dict[tuple[Failure | None, str, bool], list[Answer]] = defaultdict(list)
     busy = {row["endpoint"] for report in facts.reports for row in report["busy_peers"]}
+    heard = {address for report in facts.reports for address in report["heard_from"]}
     for address, answer in facts.failed.items():
         has_departed = address in facts.departed and not answer.is_member and _may_have_ended(answer)
         if address not in facts.by_endpoint and not has_departed:  # the first is a wrong address
             error = answer.error or ""
             if address in busy and answer.failure is Failure.SILENT and Cause.BUSY not in get_causes(error):
                 error = Reason(error + RUNS, Cause.BUSY)  # with TLS, only its observers can tell
-            groups[answer.failure, error].append(answer)
-    for (failure, error), answers in groups.items():
+            groups[answer.failure, error, address in heard and _may_have_ended(answer)].append(answer)
+    for (failure, error, is_heard), answers in groups.items():
         addresses = [answer.address for answer in answers]
         if failure is Failure.OLDER:
             text = f"The state of {list_some(addresses)} is unknown: releases up to 0.3.0 cannot be asked."
@@ -118,6 +124,8 @@ def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
                 remedy = _BUSY_REMEDY
             elif Cause.LOOKUP in get_causes(error):
                 remedy = "Check the name, and the name servers of this machine. Or raise --timeout."
+            elif is_heard:
+                remedy = _HEARD_REMEDY
             may_pass = (
                 bool(facts.reports) and failure is not Failure.TLS and all(a.is_member for a in answers)
             )

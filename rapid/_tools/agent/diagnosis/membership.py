@@ -192,9 +192,12 @@ def find_outsiders(facts: Facts) -> Iterator[Finding]:
             groups[report["state"], report["reason"] or "no reason is known"].append(report)
     for (state, reason), reports in groups.items():
         remedy = "Check its seeds, and that it and the members reach each other."
+        name, seeds = reports[0]["cluster_name"], set(reports[0]["seeds"]) - {reports[0]["endpoint"]}
         if state == "closed":
             remedy = "Start it again."
-        elif (name := reports[0]["cluster_name"]) not in services:
+        elif has_cause(reports[0], Cause.FIREWALL) and seeds and all(map(facts.runs, seeds)):
+            remedy = "Its seeds run, but it gets no answer. Open their ports in the firewall."
+        elif name not in services:
             remedy += _advise_without_cluster([it for it in facts.reports if it["cluster_name"] == name])
         elif name not in working:
             remedy = (
@@ -216,9 +219,12 @@ def _advise_without_cluster(outsiders: list[Report]) -> str:
         return " The witness must list it."
     if evicted := [report for report in outsiders if report["state"] == "evicted"]:
         return f" Only if its cluster is permanently lost, {advise_new_cluster(evicted)}."
+    firewall = " If its seeds run, open their ports in the firewall." * has_cause(
+        outsiders[0], Cause.FIREWALL
+    )
     founder = max(outsiders, key=lambda report: report["votes"])["endpoint"]
     return (
-        " If no cluster runs, start the first seed, which founds one, or as many processes as"
+        f"{firewall} If no cluster runs, start the first seed, which founds one, or as many processes as"
         " bootstrap_expect says. If the first seed is permanently lost,"
         f" {advise_restart(outsiders, founder)}; it must vote."
     )

@@ -1,0 +1,63 @@
+"""The recipe for uWSGI survives a reload and a stop, and a member names the option that is missing."""
+
+import re
+import signal
+
+import pytest
+
+from rapid import ViewChange, blocking, discovery
+from tests.repo.docs.blocks import ROOT, python
+from tests.support.waiting import WITHIN, wait_until
+
+PAGE = ROOT / "docs/guides/workers.md"
+(INI,) = re.findall(r"```ini\n(.*?)```", PAGE.read_text(), re.DOTALL)
+(RECIPE,) = (block.code for block in python(PAGE) if "uwsgi" in block.code)
+SITE = """
+import os
+
+def job(token, stop):
+    while not stop.wait(0.1):
+        print("working in", os.getpid(), flush=True)
+
+def application(environ, start_response):
+    start_response("200 OK", [])
+    return []
+
+start_member(job)
+"""
+WARNING = "uWSGI is not configured for a member"
+
+pytestmark = pytest.mark.timeout(400)
+
+
+@pytest.fixture
+def serve(start, tmp_path):
+    def serve(ini):
+        (tmp_path / "wsgi.py").write_text(RECIPE.replace("/run/shop", str(tmp_path / "shop")) + SITE)
+        (tmp_path / "uwsgi.ini").write_text(ini)
+        return start("pyuwsgi --ini uwsgi.ini --http-socket socket")
+
+    return serve
+
+
+def test_uwsgi_workers_leave_at_a_reload_and_at_a_stop(serve, tmp_path):
+    seeds = discovery.directory(tmp_path / "shop")
+    with blocking.Cluster("127.0.0.1:0", seeds=seeds, cluster_name="shop") as watcher:
+        changes, server, removals = watcher.changes(4 * WITHIN), serve(INI), []
+        for number, ending in enumerate((signal.SIGHUP, signal.SIGTERM), 1):
+            watcher.wait_for(size=4, timeout=4 * WITHIN)
+            seen = len(server.output)
+            wait_until(lambda: "working" in server.output[seen:], lambda: server.log, within=4 * WITHIN)  # noqa: B023
+            server.send_signal(ending)
+            while len(removals) < 3 * number:
+                if isinstance(change := next(changes), ViewChange):
+                    removals += change.removed
+        assert server.wait(4 * WITHIN) == 0
+    assert [removal.left for removal in removals] == [True] * 6, server.log
+    assert not re.search(f"{WARNING}|Traceback|NO MERCY", server.log), server.log
+
+
+@pytest.mark.parametrize("omitted", ["lazy-apps", "lazy-apps|master"])
+def test_uwsgi_without_lazy_apps_is_named(serve, omitted):
+    server = serve(re.sub(f"({omitted}) = true\n", "", INI))
+    wait_until(lambda: re.search(f"{WARNING}.*lazy-apps", server.log), lambda: server.log, within=4 * WITHIN)
