@@ -13,11 +13,11 @@ PAGE = ROOT / "docs/guides/workers.md"
 (INI,) = re.findall(r"```ini\n(.*?)```", PAGE.read_text(), re.DOTALL)
 (RECIPE,) = (block.code for block in python(PAGE) if "uwsgi" in block.code)
 SITE = """
-import os
+from pathlib import Path
 
 def job(token, stop):
     while not stop.wait(0.1):
-        print("working in", os.getpid(), flush=True)
+        Path("working").touch()
 
 def application(environ, start_response):
     start_response("200 OK", [])
@@ -46,8 +46,8 @@ def test_uwsgi_workers_leave_at_a_reload_and_at_a_stop(serve, tmp_path):
         changes, server, removals = watcher.changes(4 * WITHIN), serve(INI), []
         for number, ending in enumerate((signal.SIGHUP, signal.SIGTERM), 1):
             watcher.wait_for(size=4, timeout=4 * WITHIN)
-            seen = len(server.output)
-            wait_until(lambda: "working" in server.output[seen:], lambda: server.log, within=4 * WITHIN)  # noqa: B023
+            (tmp_path / "working").unlink(missing_ok=True)
+            wait_until((tmp_path / "working").exists, lambda: server.log, within=4 * WITHIN)
             server.send_signal(ending)
             while len(removals) < 3 * number:
                 if isinstance(change := next(changes), ViewChange):
