@@ -1,4 +1,4 @@
-"""A fault that is planned, and one that is in effect."""
+"""Defines :class:`Fault`, a planned fault, and :class:`ActiveFault`, a fault in effect."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class ActiveFault:
             self._undo()
 
     def _expire(self) -> None:
-        """Record that another call has ended the fault."""
+        """Mark the fault as ended without undoing it, because another call has already done that."""
         self.ended = min(self.ended, self._clock())
 
     def __enter__(self) -> Self:

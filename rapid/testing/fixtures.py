@@ -34,7 +34,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Warn of a count of seeds that looks like a list of them."""
+    """Warn if ``--rapid-seeds`` got a count, such as ``17,123``, that looks like a list of seeds."""
     if text := getattr(config.getoption("rapid_seeds"), "ambiguous", None):
         count = len(config.getoption("rapid_seeds"))
         message = f"--rapid-seeds {text} runs {count} seeds; for a list of seeds, write --rapid-seed {text}"
@@ -43,7 +43,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Make one test of each seed, so that each has fixtures of its own."""
+    """Parametrize a virtual-time test by seed, so that each seed gets fresh fixtures."""
     if (seeds := getattr(metafunc.function, "rapid_seeds", None)) is not None:
         seeds = metafunc.config.getoption("rapid_seeds") or seeds
         metafunc.fixturenames.append("_rapid_seed")

@@ -1,6 +1,6 @@
 """Hosts and connections in memory, in real time.
 
-Connections live on the library's thread. Tests call :class:`Switch` from their own.
+Connections run on the library's thread. Tests call :class:`Switch` from their own thread.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Switch:
         return host
 
     def divide(self, side_of: dict[InProcessHost, int]) -> None:
-        """Replace the partition. Hosts without a side share one."""
+        """Set the partition, given each host's side. Hosts that are not listed form one more side."""
         self._side_of = side_of
         for waiter in self._waiting.copy():
             waiter.get_loop().call_soon_threadsafe(waiter.cancel)
@@ -60,7 +60,7 @@ class Switch:
 
 
 class InProcessHost:
-    """One address of a network."""
+    """One host of a real-time test network: an address and the servers that listen on it."""
 
     def __init__(self, switch: Switch, address: str) -> None:
         self.switch = switch

@@ -1,4 +1,4 @@
-"""Draws faults and strikes with them, through the public methods of a virtual network."""
+"""Chooses random faults, and injects them through the public methods of a virtual network."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ KINDS = {
     "drift": 0.5,
     "jump": 0.5,
 }
-"""The default kinds of faults, and how often each is drawn. A change would give users' seeds other runs."""
+"""The default kinds of faults and their weights. Changing them would change the runs of users' seeds."""
 CONNECTION_KINDS = {
     "firewall": 1,
     "reject": 1,
@@ -54,7 +54,7 @@ _DISABLING = _ENDING | _HIDING | {"suspend", "sleep"}
 """The kinds that can take a member's vote away."""
 _MEASURED = frozenset({"loss", "slow", "drift", "jump", "mtu"})
 RETRY, RETRIES = 0.25, 20
-"""A fault that would cost the quorum is drawn again after so many seconds, so many times."""
+"""The delay in seconds, and the number of attempts, for redrawing a fault that would cost the quorum."""
 LINGERS = 2
 """Probe intervals after its end for which a fault may still get its victim evicted."""
 
@@ -94,7 +94,10 @@ class _Strike:
 
 
 class Nemesis:
-    """The faults of one call of :meth:`VirtualNetwork.inject_faults`. Hosts go by their names here."""
+    """Schedules and injects the faults of one :meth:`VirtualNetwork.inject_faults` call.
+
+    Hosts are identified by their names, such as ``m1``.
+    """
 
     def __init__(
         self,
@@ -106,7 +109,7 @@ class Nemesis:
         keeps_quorum: bool,
     ) -> None:
         self.has_risked_quorum = False
-        """Whether a given fault has struck that would not have been drawn."""
+        """Whether an explicitly given fault has broken the rule of ``keep_quorum``."""
         self._network, self._seconds, self._targets, self._own = network, seconds, targets, own
         self._keeps_quorum = keeps_quorum
         self._began = network.now
@@ -122,7 +125,7 @@ class Nemesis:
         return [strike.fault for strike in self._strikes]
 
     def plan(self, faults: Iterable[Fault]) -> None:
-        """Schedule these faults."""
+        """Validate the given faults, and schedule each at its time."""
         for fault in [self._resolve(fault) for fault in faults]:
             self._call_at(fault.at, partial(self._strike_given, fault))
 
@@ -144,7 +147,7 @@ class Nemesis:
             at += random.expovariate(rate)
 
     async def run(self) -> None:
-        """Wait until the time is over and each fault has ended. A cancellation ends them at once."""
+        """Wait until the period is over and all faults have ended. Cancellation ends them immediately."""
         try:
             await asyncio.sleep(self._seconds)
             await asyncio.gather(*self._tasks)
@@ -154,11 +157,11 @@ class Nemesis:
                 task.cancel()
 
     def _call_at(self, at: float, action: Callable[[], None]) -> None:
-        # aside, so that a run with the list of the faults that struck equals the run that drew them
+        # Use call_aside, so that replaying the injected faults gives the same run as drawing them did.
         self._network._scheduler.call_aside(self._began + at, lambda: None if self._is_over else action())
 
     def _built_in(self, kind: str) -> str:
-        """Return the kind, or "" for a user's own, which may have the name of a kind from a later release."""
+        """Return ``kind`` if built in, or "" if it is a custom kind, which may reuse a built-in name."""
         return "" if kind in self._own else kind
 
     # drawing
@@ -211,7 +214,7 @@ class Nemesis:
         return {name for strike in lasting for name in strike.victims}
 
     def _spares_quorum(self, fault: Fault) -> bool:
-        """Return whether a healthy majority of the voters remains, and no second cluster can arise."""
+        """Return whether this fault would leave a healthy majority of voters, and cause no second cluster."""
         if self._built_in(fault.kind) not in _DISABLING or not (victims := set(_name_victims(fault))):
             return True
         network, lingering = self._network, LINGERS * self._network.settings.probe_interval
@@ -246,7 +249,7 @@ class Nemesis:
     # striking
 
     def _resolve(self, fault: Fault) -> Fault:
-        """Check a given fault, and return it with the names of its hosts."""
+        """Validate a user's fault, and return a copy that identifies its hosts by name."""
         if not isinstance(fault, Fault):
             raise SettingsError("faults", f"expected a list of rapid.testing.Fault, not of {fault!r}")
         _require_kind(fault.kind, [*ALL_KINDS, *self._own])
@@ -265,7 +268,7 @@ class Nemesis:
         return fault
 
     def _require_programs(self, names: list[str]) -> None:
-        """Refuse to end a process that the network cannot start again."""
+        """Raise :class:`SettingsError` unless the network can restart the program of each named host."""
         for name in names:
             self._network._program(self._network._host(name))
 
@@ -356,6 +359,6 @@ class Nemesis:
 
 
 def _name_victims(fault: Fault) -> list[str]:
-    """Return the hosts that a fault may get evicted. Of a cut between two hosts, that is the receiver."""
+    """Return the hosts that a fault may get evicted. For a cut between two hosts, that is the receiver."""
     hosts = fault.hosts if fault.to is None else fault.to
     return [] if hosts is None else list(map(str, each_of(hosts)))

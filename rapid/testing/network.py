@@ -39,7 +39,7 @@ class Fabric(Protocol):
 
 
 def each_of(members: Located | Iterable[Located]) -> list[Located]:
-    """Return a list of one member or address, or of several."""
+    """Return the given member or address, or collection of them, as a list."""
     return [members] if isinstance(members, str | Endpoint | HasEndpoint) else list(members)
 
 
@@ -146,7 +146,7 @@ class Network:
         for host in [self._host(member) for member in members]:
             host.crash()
         await asyncio.gather(*(member.close() for member in members))
-        return None  # only a virtual network can start a member again
+        return None  # only a virtual network can restart a member
 
     async def until(
         self,
@@ -169,7 +169,7 @@ class Network:
                 members = ", ".join(self._describe_members()) or "none"
                 raise WaitTimeout(f"the condition did not hold within {timeout} s; members: {members}")
             await asyncio.sleep(POLL_INTERVAL)
-        if asyncio.iscoroutine(result):  # it is true whatever it would return
+        if asyncio.iscoroutine(result):  # a coroutine is always truthy
             result.close()
             raise SettingsError("condition", "it returned a coroutine; give a plain function")
         if deadline is not None:
@@ -177,7 +177,7 @@ class Network:
         return result
 
     def _find_damping(self) -> float:
-        """Return the most seconds for which flap damping may keep out a member that is evicted now."""
+        """Return the longest ``rejoin_damping`` of the members that are evicted and damped, or 0."""
         evicted = (one for one in self._clusters if one.status.state is MemberState.EVICTED)
         return max((one.settings.rejoin_damping for one in evicted if one.stats["rejoins_damped"]), default=0)
 

@@ -1,4 +1,4 @@
-"""What runs on a host of a virtual network, with the way to stop it and to start it again."""
+"""The programs that run on the hosts of a virtual network, and how each is stopped and restarted."""
 
 from __future__ import annotations
 
@@ -60,17 +60,17 @@ class Program:
         return True
 
     def _spawn(self, *, supervised: bool = False) -> None:
-        """Begin a run. A supervised one begins again when it cannot join, as under systemd or Kubernetes."""
+        """Start the program. If ``supervised``, restart it when it cannot join, as systemd would."""
         self._watch(self._run(supervised))
 
     async def _restart(self) -> Any:
-        """Begin a run, and return what the test holds once the start-up is over."""
+        """Start the program again, wait for its start-up, and return the test's handle for it."""
         self._spawn()
         await self._network.until(lambda: self._is_started, None)
         return self
 
     async def _stop(self) -> None:
-        """End the run as at SIGTERM. This runs in the program's process."""
+        """Stop the program gracefully, as SIGTERM would. This runs in the program's process."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
@@ -106,7 +106,7 @@ class MemberProgram(Program):
 
     @property
     def _is_running(self) -> bool:
-        """Whether its member is open or about to be. It outlives an ``app`` that returns."""
+        """Whether the member is open or starting. The member stays open after its ``app`` returns."""
         if self.cluster is None:
             return self._is_joining or super()._is_running
         return self.cluster.status.state.is_live
@@ -135,9 +135,9 @@ class MemberProgram(Program):
         return await self.start(self._find_seeds)
 
     async def _find_seeds(self) -> list[str]:
-        """List the running members, this one too, in one order for all, as a name service would.
+        """Return the addresses of the running members, including this one, as a name service would.
 
-        The first one founds the cluster when all have restarted, so voters come first.
+        Voters come first, because the first seed founds the cluster when all members have restarted.
         """
         network = self._network
         peers = [one for host, one in network._programs.items() if one is self or network._is_running(host)]

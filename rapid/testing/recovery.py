@@ -1,4 +1,4 @@
-"""Decides whether the cluster of a virtual network is whole."""
+"""Waits until the cluster of a virtual network has recovered, and explains why it has not."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ POLL = 0.1
 async def await_health(
     network: VirtualHosts, members: list[str], seconds: float, problem: str, *, steady: int = 0
 ) -> None:
-    """Wait until these programs have started, and their members are ready in one view of running hosts.
+    """Wait until the given programs have started, and their members are ready and share one view.
+
+    The view must list only running hosts. After ``seconds``, raises :class:`WaitTimeout` with ``problem``.
 
     The members must stay the same for ``steady`` probe intervals, because a fault that has ended may still
     evict one. Their versions must agree only at the end: schedules and updates keep making new ones.

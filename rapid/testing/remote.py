@@ -18,7 +18,7 @@ Call = Callable[[], object]
 
 
 class Remote:
-    """Has each method of an object as an async function, whose call travels to that object's host."""
+    """A proxy for an object on another virtual host. Each method call is async and crosses the network."""
 
     def __init__(self, target: object, host: VirtualHost) -> None:
         self.__target, self.__host = target, host
@@ -66,7 +66,7 @@ class _Session:
         self._responses.reconsider()
 
     def reset(self, host: VirtualHost) -> None:
-        # the kernel of a killed process still sends what that has written
+        # The kernel of a killed process still sends the data that the process has written.
         if host is self._client and host.is_off:
             self._requests.shut(drop=True)
 

@@ -1,4 +1,4 @@
-"""Keeps the runs that only search for the fewest faults out of the log of a test."""
+"""Keeps the extra runs that shrink a failure out of a test's captured log and output."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from contextvars import ContextVar
 from typing import Any
 
 discard_output: ContextVar[Callable[[], object]] = ContextVar("discard_output", default=lambda: None)
-"""Drops what the present test has printed. The pytest plugin sets it."""
+"""A function that discards the current test's captured output. The pytest plugin sets it."""
 
 
 class RunLog:
-    """The log that pytest has captured up to one moment, such as the start of the first run."""
+    """A snapshot of the log that pytest has captured, which can be restored after a run."""
 
     def __init__(self) -> None:
         handlers: list[Any] = list(filter(_is_capturing, logging.root.handlers))
         self._captured = [(one, list(one.records), one.stream.getvalue()) for one in handlers]
 
     def restore(self) -> None:
-        """Drop what pytest has captured since."""
+        """Drop the log records that pytest has captured since the snapshot."""
         for handler, records, text in self._captured:
             handler.records[:] = records
             handler.stream.truncate(handler.stream.seek(0))
@@ -28,14 +28,14 @@ class RunLog:
 
     @contextmanager
     def replacing(self) -> Iterator[None]:
-        """Let a run take the place of all earlier ones."""
+        """Discard the captured log and output of earlier runs, so that only this run is reported."""
         discard_output.get()()
         self.restore()
         yield
 
     @contextmanager
     def searching(self) -> Iterator[None]:
-        """Let a run leave no record in a stream, a file or the report. It may still read its ``caplog``."""
+        """Keep a run's log out of streams, files and pytest's report. The run can still read ``caplog``."""
         loggers = [logging.root, *logging.root.manager.loggerDict.values()]
         handlers = [logging.lastResort, *(one for each in loggers for one in getattr(each, "handlers", ()))]
         with ExitStack() as stack:

@@ -13,9 +13,9 @@ from rapid.testing.faults import Fault
 Item = TypeVar("Item")
 
 RUNS = 150
-"""The most runs for one failure."""
+"""The most runs spent on shrinking one failure."""
 FEW = 6
-"""Of up to so many faults, all smaller choices are tried."""
+"""With at most this many faults, every smaller subset is tried."""
 UNREPEATABLE = (
     "the faults were not shrunk, because a second run of this seed differs: create all state within the "
     "test function, and use no real clock and no randomness but that of network.random or the module random"
@@ -36,9 +36,9 @@ class Attempt:
 def shrink_failure(
     first: Attempt, repeat: Callable[[list[list[Fault]], bool], Attempt], seed: int
 ) -> BaseException:
-    """Return the failure of ``first`` with as few faults as can be found, and a note that lists them.
+    """Shrink a failed run to the fewest faults, and return its error with a note that lists them.
 
-    ``repeat`` takes the faults, and whether the log of that run replaces the log of the first.
+    ``repeat`` reruns the test. It takes the faults, and whether that run's log replaces the first run's.
     """
     assert first.error is not None, "it has failed"
     smallest, identity = first.error, _identify(first.error)
@@ -69,10 +69,10 @@ def shrink_failure(
 
 
 def _shrink(items: Sequence[Item], fails: Callable[[list[Item]], bool]) -> tuple[list[Item], bool]:
-    """Return a short part of ``items`` that fails, and whether the search has ended within :data:`RUNS`.
+    """Return a small subset of ``items`` that fails, and whether the search ended within :data:`RUNS`.
 
-    Leaving a fault out changes the timing of all that follows, so a part may fail although a larger one
-    passes. The search therefore starts again from the smallest candidates after each success.
+    Omitting a fault changes the timing of everything after it, so a subset may fail although a larger one
+    passes. The search therefore restarts from the smallest candidates after each success.
     """
     best = tuple(range(len(items)))
     tried = {best}
@@ -91,7 +91,10 @@ def _shrink(items: Sequence[Item], fails: Callable[[list[Item]], bool]) -> tuple
 
 
 def _list_candidates(best: tuple[int, ...]) -> Iterator[tuple[int, ...]]:
-    """Yield no fault, and then the halves, quarters and so on, each alone and left out: delta debugging."""
+    """Yield subsets of ``best`` to try: all if it is short, else the chunks of delta debugging.
+
+    Those are the empty set, and then the halves, quarters and so on, each alone and each omitted.
+    """
     if len(best) <= FEW:
         for size in range(len(best)):
             yield from combinations(best, size)
@@ -107,7 +110,7 @@ def _list_candidates(best: tuple[int, ...]) -> Iterator[tuple[int, ...]]:
 
 
 def _identify(error: BaseException) -> object:
-    """Return what two errors share if they are the same failure: the type, and the user's innermost line."""
+    """Return a key for comparing failures: the error's type and the innermost line of user code."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     places = [

@@ -1,4 +1,4 @@
-"""The part of ``grpc.aio`` that the transport uses. Each kind of network brings its own pipes."""
+"""In-memory stand-ins for the parts of ``grpc.aio`` that the transport uses. Networks supply the pipes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Metadata = Sequence[tuple[str, str | bytes]]
 
 EOF = grpc.aio.EOF
 BROKEN = grpc.StatusCode.UNAVAILABLE, "socket closed"
-"""The status of a stream that has ended without one."""
+"""The gRPC status of a stream that has ended without an explicit status."""
 
 
 class Frames(Protocol):
@@ -63,7 +63,7 @@ class Server:
 
 
 class Stream(ABC):
-    """The client's end, in place of a ``grpc.aio.Channel`` and its only call."""
+    """The client's end of an in-memory stream. It replaces a ``grpc.aio.Channel`` and its only call."""
 
     _requests: Frames
     _responses: Frames
@@ -105,7 +105,7 @@ class Stream(ABC):
 
     @abstractmethod
     async def _connect(self) -> str | None:
-        """Have :meth:`_accept` called, now or later, or return why there is no connection."""
+        """Start connecting, which leads to :meth:`_accept`. Return the reason if that fails, else None."""
 
     @abstractmethod
     def _end(self, code: grpc.StatusCode, details: str) -> None:

@@ -1,4 +1,4 @@
-"""The faults of a virtual network: each begins by a call, and can end by itself."""
+"""The methods of a virtual network that inject faults into processes, links and clocks."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ class VirtualFaults(VirtualHosts):
                     if late:
                         self.note(f"kill {host.machine.name}, which has not ended in {grace:g} s")
             finally:
-                # it may have been killed and restarted meanwhile
+                # The process may have been killed and restarted meanwhile.
                 if host.process is process and not self._scheduler.has_ended:
                     self._kill(host, fault, silent=host.is_off)
 
@@ -282,7 +282,7 @@ class VirtualFaults(VirtualHosts):
         host.on_boot.append(expire)
 
     def _revive(self, hosts: list[VirtualHost]) -> None:
-        """Start the programs of the hosts that no other fault keeps down."""
+        """Restart the programs of these hosts, except where another crash or stop is still active."""
         lasting = [one for one in self._faults if one.kind in ("crash", "stop") and one.ended == inf]
         for host in hosts:
             if host.process.is_dead and not any(self._address(host) in one.hosts for one in lasting):
@@ -315,7 +315,7 @@ class VirtualFaults(VirtualHosts):
         return fault
 
     def _track(self, kind: str, hosts: Iterable[VirtualHost], undo: Callable[[], object]) -> ActiveFault:
-        # a with block may be left while the run is cleared away
+        # A `with` block may exit during the final clean-up of the run, when nothing must be undone.
         fault = super()._track(kind, hosts, lambda: self._scheduler.has_ended or undo())
         self._faults.append(fault)
         return fault

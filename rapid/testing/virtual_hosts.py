@@ -1,4 +1,4 @@
-"""The hosts of a virtual network, the programs on them, and the record of what they do."""
+"""The hosts of a virtual network, their programs, and the timeline of their events."""
 
 from __future__ import annotations
 
@@ -188,7 +188,7 @@ class VirtualHosts(Network):
         return max((host.process.read_damping() for host in self._wires.hosts.values()), default=0)
 
     def _describe_members(self) -> Iterable[str]:
-        """Describe each host's member, also one that a program has created."""
+        """Yield a description of each host's member, including members that programs have created."""
         for host in self._wires.hosts.values():
             if (status := host.process.read_status()) is not None:
                 view = f"{status.view.size} in view {status.view.version}" if status.view else None
@@ -254,7 +254,7 @@ class VirtualHosts(Network):
             )
 
     def _record(self, level: int, event: str, fields: dict[str, Any]) -> bool:
-        """Add an event of this run to the timeline. Return False for those of a killed process."""
+        """Add a log event to the timeline, and return whether to log it: not if its process was killed."""
         if environment().is_virtual:
             if self._scheduler.has_ended or self._is_killing:
                 return False

@@ -35,7 +35,7 @@ START = datetime(2030, 1, 1, tzinfo=UTC)
 SHOWN = 200
 """The most lines of the timeline that a failure prints."""
 STEADY = 3
-"""Probe intervals for which a cluster must stay whole to count as recovered."""
+"""Probe intervals for which all members must stay ready and in the view to count as recovered."""
 MOST_FAULTS = 100
 """The most random faults in a second."""
 
@@ -277,7 +277,7 @@ class VirtualNetwork(ConnectionFaults, Network):
         faults: list[list[Fault]],
         is_shown: bool,
     ) -> Attempt:
-        """Run ``main`` on a new network of this seed, with these faults for its calls of inject_faults()."""
+        """Rerun ``main`` on a new network with the same seed, injecting ``faults``. Return the outcome."""
         twin = self._create_twin()
         twin._replay, twin._is_shown = faults, is_shown
         try:
@@ -294,7 +294,10 @@ class VirtualNetwork(ConnectionFaults, Network):
         return Attempt(error, self.digest, [nemesis.struck for nemesis in self._nemeses], has_risked_quorum)
 
     def _record(self, level: int, event: str, fields: dict[str, Any]) -> bool:
-        """Also end a strict run at a logged exception, and keep the runs of a search out of the log."""
+        """Record a log event, and return whether to log it: not during the search for fewer faults.
+
+        In a strict run, a logged exception also fails the run.
+        """
         if not (is_logged := super()._record(level, event, fields)) or not environment().is_virtual:
             return is_logged
         error = fields.get("exc_info") if self._is_strict and level >= logging.ERROR else None

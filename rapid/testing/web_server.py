@@ -21,7 +21,7 @@ Application = Callable[[Message, Receive, Send], Awaitable[None]]
 
 
 def require_factory(create_app: Callable[..., object]) -> None:
-    """Raise :class:`SettingsError` unless it takes one argument. An application itself is callable too."""
+    """Raise :class:`SettingsError` unless ``create_app`` takes one argument, unlike an ASGI application."""
     expected = "a function create_app(member) that returns a new application for each replica"
     require_callable("create_app", create_app, expected)
     try:

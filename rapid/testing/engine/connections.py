@@ -25,7 +25,7 @@ PACKET = 1448
 RETRANSMISSION_TIMEOUT, LONGEST_TIMEOUT = 0.204, 120.0
 """Linux's bounds, in seconds. The timeout doubles until an acknowledgement arrives."""
 SILENT_AFTER = 1.0
-"""The retransmission timeout from which a connection counts as broken for its keepalive."""
+"""The retransmission timeout above which a connection counts as silent, so that its keepalive can expire."""
 REFUSED = grpc.StatusCode.UNAVAILABLE, "connection refused"
 _OPEN = object()
 
@@ -58,10 +58,10 @@ class Pipe:
         self._arrived = arrived
         self._flying: deque[Any] = deque()
         self._stuck = 0
-        """The items of ``_flying`` that have met a cut link, or wait behind a lost packet."""
+        """The number of items in ``_flying`` that are held up by a cut link or a lost packet."""
         self._unread = 0
         self._credits: deque[tuple[float, int]] = deque()
-        """When the writer learns that the reader has taken so many bytes."""
+        """Pending window updates: the time at which each reaches the writer, and its number of bytes."""
         self._reader: asyncio.Future[None] | None = None
         self._writer: asyncio.Future[None] | None = None
 
@@ -72,7 +72,7 @@ class Pipe:
             self._schedule_arrival(after)
 
     def shut(self, *, drop: bool = False) -> None:
-        """Send the end of the stream. With ``drop``, what is on its way is lost."""
+        """Send the end of the stream. With ``drop``, discard the items still in flight."""
         if drop:
             self._flying = deque(item if item is EOF else None for item in self._flying)
         self.send(EOF)
@@ -125,7 +125,7 @@ class Pipe:
         _wake(self._reader)
 
     def reconsider(self) -> None:
-        """Go on if the link is back."""
+        """Resume delivery if the link works again, and wake the writer."""
         if self._stuck and not self._is_stalled and self._is_passable():
             stuck, self._stuck = self._stuck, 0
             for _ in range(stuck):
@@ -181,7 +181,9 @@ class Pipe:
             self._arrived(item)
 
     def _transmit(self, count: int, timeout: float) -> None:
-        """Try a packet with the oldest items. Later items follow once it is acknowledged.
+        """Simulate one TCP transmission of the oldest ``count`` items, and retry after ``timeout`` if lost.
+
+        Later items follow once the packet is acknowledged.
 
         This is the model of :attr:`rapid.simulation.Link.tcp`, which is compared with the kernel.
         """
@@ -226,7 +228,7 @@ class Connection(Stream):
         self._responses.window = self._options.get("grpc.http2.lookahead_bytes", WINDOW)
         self._server: Server | None = None
         self._outage: object | None = None
-        """Stands for the present time without answers to pings, if there is one."""
+        """A token for the current period without answers to pings; None while the connection works."""
 
     async def _connect(self) -> str | None:
         if not self._exists:
@@ -263,7 +265,7 @@ class Connection(Stream):
             self._responses.shut(drop=host.is_off)
 
     def reconsider(self) -> None:
-        """Go on after a fault, or begin to wait for the keepalives that notice one."""
+        """React to a change of faults: resume delivery, or start the keepalive timers of an outage."""
         self._requests.reconsider()
         self._responses.reconsider()
         self._watch_outage()

@@ -1,4 +1,4 @@
-"""Stops code that would leave the simulation, where time is real and no seed decides."""
+"""Refuses threads, sockets and processes in virtual time, because they would make a run unrepeatable."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ _THREADS = {
     "asyncio.threads": ("asyncio.to_thread()", _INLINE),
     "rapid.testing.engine.loop": ("loop.run_in_executor()", _INLINE),
 }
-"""The cause of a thread and the remedy, by a module among its callers. The first match counts."""
+"""Maps a module on the call stack to the likely cause of a thread and its remedy. The first match counts."""
 _AUDITED = {
     "rapid.start_thread": ("a thread", "Thread.start()"),
     "_thread.start_new_thread": ("a thread", "Thread.start()"),
@@ -72,7 +72,7 @@ def refusing_escapes(scheduler: Scheduler) -> Iterator[None]:
     _add_audit_hook()
     with ExitStack() as patches:
         patches.enter_context(replaced(threading.Condition, "wait", _bounded_wait(threading.Condition.wait)))
-        if sys.version_info < (3, 12):  # it audits no start of a thread
+        if sys.version_info < (3, 12):  # older versions raise no audit event for a new thread
             for module, name in (threading, "_start_new_thread"), (_thread, "start_new_thread"):
                 patches.enter_context(replaced(module, name, _audited_start(getattr(module, name))))
         yield
@@ -80,7 +80,7 @@ def refusing_escapes(scheduler: Scheduler) -> Iterator[None]:
 
 @contextmanager
 def replaced(owner: object, name: str, value: object) -> Iterator[None]:
-    """Replace an attribute of a module or class for a block."""
+    """Replace an attribute of a module or class for the duration of a ``with`` block."""
     original = vars(owner)[name]
     setattr(owner, name, value)
     try:
@@ -90,7 +90,10 @@ def replaced(owner: object, name: str, value: object) -> Iterator[None]:
 
 
 def _bounded_wait(wait: Callable[[threading.Condition, float | None], bool]) -> Callable[..., bool]:
-    """Limit the waits of events, queues and concurrent futures. The loop that could end them stands still."""
+    """Wrap ``Condition.wait`` so that an endless wait in virtual time fails after :data:`LONGEST_WAIT`.
+
+    Events, queues and concurrent futures wait this way, and block the event loop that could wake them.
+    """
 
     def bounded(condition: threading.Condition, timeout: float | None = None) -> bool:
         process: Any = environment()
@@ -125,7 +128,7 @@ def _create_error(what: str, how: str) -> LeftSimulation:
 
 @cache
 def _add_audit_hook() -> None:
-    sys.addaudithook(_audit)  # it cannot be removed, and ignores other code
+    sys.addaudithook(_audit)  # the hook cannot be removed, but ignores code in real time
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:

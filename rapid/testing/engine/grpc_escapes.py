@@ -1,4 +1,4 @@
-"""Stops gRPC before it reaches its core, whose threads and sockets Python does not see.
+"""Refuses gRPC in virtual time, before its C core starts threads and sockets that Python cannot see.
 
 It is too late to refuse the thread that ``grpc.aio`` starts: the core is half set up by then, and crashes.
 """
@@ -17,7 +17,7 @@ from rapid._base.log import log
 from rapid._member.runtime.services.environment import environment
 from rapid.testing.engine.escapes import refuse, replaced
 
-# the classes, because programs import functions such as insecure_channel() by name
+# Patch the classes, because programs import functions such as insecure_channel() by name.
 _ENTRANCES = {
     "grpc.aio._channel:Channel.__init__": "a channel of grpc.aio",
     "grpc.aio._server:Server.__init__": "a server of grpc.aio",
@@ -37,7 +37,7 @@ def refusing_grpc() -> Iterator[None]:
 
 @cache
 def _list_entrances() -> list[tuple[object, str, str]]:
-    """Return the owner, the name and a description of each function to guard. Warn of those that are gone."""
+    """Return the owner, name and description of each gRPC function to guard. Warn of missing ones."""
     wanted, missing = dict(_ENTRANCES), []
     # a blocking channel is harmless until it is called, and any channel may be older than the run
     for module in ("grpc.aio._channel", "grpc._channel"):

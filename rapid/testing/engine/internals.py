@@ -16,7 +16,7 @@ _NEEDED = (
 
 
 def require_asyncio_internals() -> None:
-    """Raise :class:`StateError` if this Python lacks one of the names."""
+    """Raise :class:`StateError` if asyncio lacks a private name that virtual time needs."""
     if missing := [f"{path}.{name}" for owner, name, path in _NEEDED if not hasattr(owner, name)]:
         raise StateError(
             f"virtual time needs {', '.join(missing)}, which this Python lacks: upgrade rapid-membership, "

@@ -56,10 +56,11 @@ _AbstractLoop: Any = asyncio.AbstractEventLoop
 
 
 class Loop(_AbstractLoop):  # type: ignore[misc]  # the methods that refuse are added below
-    """The library's loop of one process; without a process, the application's loop of all of them.
+    """A virtual event loop: the library's loop of ``process``, or with None the application's loop.
 
-    All processes share the application's loop, so that a test can share events and await their tasks. There
-    a callback belongs to the process that its context names, and :meth:`time` is that process's clock.
+    All processes share the application's loop, so that a test can share events and await their tasks. On that
+    loop, a context variable says which process a callback belongs to, and :meth:`time` reads the clock of
+    that process.
     """
 
     def __init__(self, scheduler: Scheduler, process: ScheduledProcess | None = None) -> None:
@@ -111,7 +112,7 @@ class Loop(_AbstractLoop):  # type: ignore[misc]  # the methods that refuse are 
         self, coro: Any, *, name: str | None = None, context: Context | None = None, **options: Any
     ) -> Any:
         context, process = self._assign(context)
-        # an eager task would take its first step although a fault holds its process
+        # An eager task would run its first step even though a fault has stopped its process.
         factory = _create_lazy_task if process.is_hindered else self._factory
         task = factory(self, coro, context=context, **options)
         if name is not None:
@@ -186,7 +187,10 @@ class Loop(_AbstractLoop):  # type: ignore[misc]  # the methods that refuse are 
         return Handle(callback, args, context, self, process)
 
     def _assign(self, context: Context | None) -> tuple[Context, ScheduledProcess]:
-        """Return the process that a context belongs to, and the context or a copy that names the process."""
+        """Decide which process runs a callback, and return its context variables and that process.
+
+        The context is copied if it does not name the process yet.
+        """
         if context is None:
             context = copy_context()
         named: Any = context.get(current)

@@ -17,7 +17,7 @@ from rapid.views.status import MemberState, MemberStatus
 UPTIME = 1000.0
 """What each monotonic clock reads when a run begins."""
 UNWINDING = 10_000 * [asyncio.CancelledError] + 10 * [GeneratorExit]
-"""What is thrown into a coroutine after the run, until it ends. A task group outlasts any cancellation."""
+"""The exceptions thrown into a leftover coroutine until it ends. A task group survives any cancellation."""
 
 Lost = Callable[[BaseException | None], None]
 
@@ -28,7 +28,7 @@ class Machine:
     def __init__(self, scheduler: Scheduler, name: str, epoch_ns: int) -> None:
         self.name = name
         self.wall_origin_ns = epoch_ns - round(UPTIME * 1e9)
-        """What the wall clock read when :meth:`clock` read zero."""
+        """The wall-clock time, in nanoseconds, at which :meth:`clock` read zero."""
         self.slept = 0.0
         """Seconds of sleep, which :meth:`clock` counts and the clock of event loops does not."""
         self._scheduler = scheduler
@@ -45,7 +45,7 @@ class Machine:
         return self.wall_origin_ns + round(self.clock() * 1e9)
 
     def true_time(self, loop_time: float) -> float:
-        """Return the true time at which :meth:`loop_time` has this value."""
+        """Convert a reading of :meth:`loop_time` to the simulation's true time."""
         return (loop_time + self.slept - self._origin) / self._rate
 
     def set_rate(self, rate: float) -> None:
@@ -102,21 +102,21 @@ class Process(ScheduledProcess):
         return min(found, key=lambda status: status.state, default=None)
 
     def read_damping(self) -> float:
-        """Return the most seconds for which flap damping may keep out this process's member, if evicted."""
+        """Return the ``rejoin_damping`` of this process's member if it is evicted and damped, else 0."""
         runs = (run for run in self._list_runs() if run._feed.status.state is MemberState.EVICTED)
         return max(
             (run._settings.rejoin_damping for run in runs if run.counts()["rejoins_damped"]), default=0.0
         )
 
     def _list_runs(self) -> list[Any]:
-        # the registry for the end of the process is the one place that knows all open members
+        # Only the registry for process exit knows all open members.
         runs: list[Any] = [] if self.is_dead else list(process_exit._members)
         return [run for run in runs if run.environment is self]
 
     # faults
 
     def defers(self, handle: Handle) -> bool:
-        """Keep a callback for later if a fault keeps it from running, and return whether one does."""
+        """Queue a callback for later if a fault prevents it from running. Return whether it was queued."""
         if self.is_dead or self.is_suspended or handle.loop is not self._library:
             self._deferred.append(handle)
             return True
@@ -141,7 +141,7 @@ class Process(ScheduledProcess):
         self._release()
 
     def block(self) -> None:
-        """Run nothing on the application's loop until each such call has had its :meth:`unblock`."""
+        """Block the application's event loop until a matching :meth:`unblock`. Calls can nest."""
         self._blocks += 1
         self.is_hindered = True
 
@@ -150,7 +150,7 @@ class Process(ScheduledProcess):
         self._release()
 
     def kill(self) -> None:
-        """Run nothing ever again. To other processes its tasks look cancelled and its members closed."""
+        """Kill the process. To other processes its tasks look cancelled and its members closed."""
         self.is_dead = self.is_hindered = True
         for task in list(self.tasks):
             # the future's method ends the task without a step of its coroutine
@@ -160,7 +160,7 @@ class Process(ScheduledProcess):
             lost(None)
 
     def unwind(self) -> None:
-        """End the coroutines of a killed process, which the garbage collector would do with warnings."""
+        """Finish the coroutines of a killed process, so that the garbage collector does not warn of them."""
         while self.tasks:
             task, context = self.tasks.popitem()
             asyncio.Future.cancel(task)
@@ -176,7 +176,7 @@ class Process(ScheduledProcess):
             return
         self.is_hindered = self._blocks > 0
         deferred, self._deferred = self._deferred, []
-        # either of the two threads may be the first to go on
+        # Either the library's thread or the application's may resume first.
         if (first := self.random.choice(("library", "application", "both"))) != "both":
             deferred.sort(key=lambda handle: (handle.loop is self._library) != (first == "library"))
         self.scheduler.ready.extend(deferred)

@@ -1,4 +1,4 @@
-"""Begins and ends a run: what it borrows from the interpreter, and how its processes are cleared away."""
+"""Runs one test in virtual time: patches the interpreter's global state, and cleans up all processes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ GRACE = 60.0
 """Virtual seconds that the test's own tasks get to end after their cancellation."""
 
 FURTHER = 3
-"""The most errors that a failure names beside its own."""
+"""The most additional errors that a failure lists in its notes."""
 
 _one_run = threading.Lock()
 
@@ -90,7 +90,7 @@ def _order_errors(failure: BaseException | None, unhandled: list[BaseException])
 
 
 def _end_after(main: Task, test: Process) -> None:
-    """Take the failure of the test, or cancel the tasks that it has left and wait for them."""
+    """Record the finished test's exception, if any, then cancel its leftover tasks and wait for them."""
     scheduler = test.scheduler
     if not main.cancelled() and (error := main.exception()) is not None:
         scheduler.fail(error)
@@ -109,7 +109,10 @@ async def _await(main: Callable[[], Awaitable[Result]]) -> Result:
 
 @contextmanager
 def _borrowed_interpreter(loop: Loop, seed: int, record: Record) -> Iterator[None]:
-    """Set what the whole interpreter shares and a run depends on, and put it back afterwards."""
+    """Take over the interpreter's global state for one run, and restore it afterwards.
+
+    That is the random seed, the garbage collector, the log, the async generator hooks and the running loop.
+    """
     if not _one_run.acquire(blocking=False):
         raise StateError("another thread runs a virtual network; use processes to run seeds in parallel")
     state, hooks, collects, queued = random.getstate(), sys.get_asyncgen_hooks(), gc.isenabled(), log.queued
@@ -147,7 +150,7 @@ def _clear_away(loop: Loop, processes: Sequence[Process]) -> None:
 
 
 def _waiting_place(task: asyncio.Task[Any]) -> str:
-    """Return the calls in which a task waits, the outermost first."""
+    """Return the chain of coroutines in which a task waits, as text, the outermost first."""
     places, step = [], getattr(task.get_coro(), "cr_await", None)
     while (frame := getattr(step, "cr_frame", None)) is not None:
         places.append(f"{frame.f_code.co_name} ({frame.f_code.co_filename}:{frame.f_lineno})")

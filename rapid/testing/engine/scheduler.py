@@ -17,7 +17,7 @@ from rapid._member.runtime.services.environment import Environment
 LATENESS = 1e-6
 """Seconds that a timer fires after its time, so that rounding never shows a clock before the deadline."""
 FREE_TURNS = 1000
-"""Turns in a row that take no time. Each later one takes ``BUSY_TURN``, so a busy wait sees time pass."""
+"""Consecutive loop turns that take no time. Later ones take ``BUSY_TURN``, so a busy wait sees time pass."""
 BUSY_TURN = 0.001
 TURNS_PER_COLLECTION = 20_000
 """Garbage is collected by the count of turns, because finalizers may schedule callbacks."""
@@ -29,7 +29,7 @@ def _find_loop(future: asyncio.Future[Any] | None) -> object:
 
 
 def is_unhandled(task: Any) -> bool:
-    """Return whether a task has an exception that nobody has asked for. Asking for it would change that."""
+    """Return whether a task has an exception that nobody has retrieved, without retrieving it."""
     return bool(task._log_traceback)
 
 
@@ -86,7 +86,10 @@ class Handle:
 
 
 class Scheduler:
-    """The true time, and all that is due now or later. Equal times keep the order of their scheduling."""
+    """Keeps the simulation's true time, and the ready callbacks and timers of all processes.
+
+    Timers with equal times fire in the order in which they were scheduled.
+    """
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -96,7 +99,7 @@ class Scheduler:
         self.serials = itertools.count()
         self.has_ended = False
         self.failure: BaseException | None = None
-        """What has ended the run before its time."""
+        """The error that ended the run early, if any."""
         self.runs_inline = False
         """Whether a function for a worker thread is called at once."""
         self.patches_time = False
@@ -111,12 +114,12 @@ class Scheduler:
             self.failure = error
 
     def watch(self, task: asyncio.Task[Any]) -> None:
-        """Remember a task that has ended with an exception, until some code retrieves that."""
+        """Remember a finished task whose exception has not been retrieved, for :meth:`take_unhandled`."""
         if is_unhandled(task):
             self._watched.append(weakref.ref(task))  # a task that is freed reports itself
 
     def collect(self) -> None:
-        """Collect the young garbage, and watch the surviving tasks that no loop has created."""
+        """Collect young garbage, and watch surviving tasks and gathers that bypassed ``create_task``."""
         # a gather takes the exception of its task, and a task may be constructed directly
         young = (*gc.get_objects(0), *gc.get_objects(1))
         strangers = [weakref.ref(one) for one in young if type(one) in _STRANGERS]
@@ -138,7 +141,10 @@ class Scheduler:
         return errors
 
     def call_aside(self, when: float, event: Callable[[], object]) -> None:
-        """Call a function as :meth:`call_at` does, but with no trace in the run if it does nothing."""
+        """Schedule a function like :meth:`call_at`, but without using up a serial number of the run.
+
+        A function that does nothing therefore leaves the order of all other events unchanged.
+        """
         heappush(self._timers, (when, next(self._side_serials), event))
 
     def call_at(self, when: float, event: Callable[[], object]) -> None:
@@ -150,7 +156,7 @@ class Scheduler:
         heappush(self._timers, (self._true_time(handle), next(self.serials), handle))
 
     def retime(self) -> None:
-        """Move the timers after a clock has changed its rate or its reading."""
+        """Reschedule all timers after a host's clock has changed its rate or its reading."""
         self._timers[:] = [
             (self._true_time(event) if isinstance(event, Handle) else when, serial, event)
             for when, serial, event in self._timers
@@ -183,7 +189,7 @@ class Scheduler:
                 self.collect()
 
     def clear(self) -> None:
-        """Forget all that is scheduled."""
+        """Drop all ready callbacks and timers."""
         self.ready.clear()
         self._timers.clear()
 

@@ -1,4 +1,4 @@
-"""What happened in a run, for people to read and for two runs to be compared."""
+"""The record of a run's events: readable text, and a hash for comparing two runs."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Timeline:
         self._hash = xxhash.xxh3_64()
 
     def trace(self, text: str) -> None:
-        """Add something to the hash alone."""
+        """Add text to the run's hash, without adding an entry to the timeline."""
         self._hash.update(text.encode(errors="replace"))
 
     def add(self, entry: Entry) -> None:
@@ -54,7 +54,7 @@ class Timeline:
         return _shorten([_format_line(one.time, one.who, _describe(one)) for one in self.entries], names)
 
     def summarize(self, names: Mapping[str, str], last: int) -> str:
-        """Return the last lines that say something: each event once, with all hosts that logged it."""
+        """Return the ``last`` significant events as text, merging equal events of several hosts."""
         clusters = {str(one.fields["cluster_id"]) for one in self.entries if "cluster_id" in one.fields}
         implied = _IMPLIED | {"cluster_id"} if len(clusters) < 2 else _IMPLIED
         groups: list[tuple[float, list[str], str]] = []
@@ -77,7 +77,7 @@ class Timeline:
 
 
 def _is_news(entry: Entry) -> bool:
-    """Return False for a view with the same members, as each entry into a block causes."""
+    """Return False for the log entry of a routine view, which adds and removes no member."""
     return entry.event != "view changed" or any(map(entry.fields.get, ("joined", "left", "failed")))
 
 

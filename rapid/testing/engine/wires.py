@@ -25,7 +25,7 @@ _FIRST_ADDRESS = int(IPv4Address("250.0.0.1"))
 
 
 class Link:
-    """The direction from one host to another."""
+    """The properties of the one-way link from one host to another, such as latency and loss."""
 
     def __init__(self) -> None:
         self.busy_until = 0.0
@@ -44,7 +44,7 @@ class Link:
 
 @dataclass(eq=False)
 class Condition:
-    """Attributes for some links. Where conditions overlap, the latest one with an attribute decides it."""
+    """Overrides attributes of the links that ``covers`` selects. The latest overlapping condition wins."""
 
     covers: Callable[[VirtualHost, VirtualHost], bool]
     attributes: dict[str, object]
@@ -56,7 +56,7 @@ class Condition:
 
 
 class Circuit(Protocol):
-    """A connection between two hosts, as faults see it."""
+    """The interface through which faults act on a connection between two hosts."""
 
     def reconsider(self) -> None: ...
     def reset(self, host: VirtualHost) -> None: ...
@@ -80,13 +80,13 @@ class Wires:
         self.connect = connect
         self.hosts: dict[str, VirtualHost] = {}
         self.processes: list[Process] = []
-        """All that ever ran."""
+        """All processes of the run, including dead ones."""
         self.connections: dict[Circuit, None] = {}
         self._conditions: list[Condition] = []
         self.links: dict[tuple[VirtualHost, VirtualHost], Link] = {}
         self._side_of: dict[VirtualHost, int] = {}
         self._numbers = itertools.count(1)
-        # addresses decide the rings and the owners, so each seed has others
+        # Addresses determine the rings and the owners, so they vary with the random seed.
         self._first = _FIRST_ADDRESS + (random.getrandbits(16) << 8)
 
     def add_host(self, name: str | None = None) -> VirtualHost:
@@ -114,7 +114,7 @@ class Wires:
             condition.apply(source, target, link)
 
     def lift(self, condition: Condition) -> None:
-        """Give the links of a condition what the remaining conditions say."""
+        """Remove a condition, and recompute its links from the remaining conditions."""
         self._conditions.remove(condition)
         for (source, target), link in self.links.items():
             if condition.covers(source, target):
@@ -123,12 +123,12 @@ class Wires:
                     other.apply(source, target, link)
 
     def divide(self, side_of: dict[VirtualHost, int]) -> None:
-        """Replace the partition. Hosts without a side share one."""
+        """Set the partition, given each host's side. Hosts that are not listed form one more side."""
         self._side_of = side_of
         self.changed()
 
     def is_routed(self, source: VirtualHost, target: VirtualHost) -> bool:
-        """Whether packets get from one host to another now."""
+        """Return whether packets currently get from ``source`` to ``target``."""
         side_of = self._side_of
         return (
             side_of.get(source) == side_of.get(target)
@@ -137,7 +137,7 @@ class Wires:
         )
 
     def changed(self) -> None:
-        """Have all connections act on a fault that has begun or ended."""
+        """Notify all connections that a fault has begun or ended."""
         for connection in list(self.connections):
             connection.reconsider()
 
