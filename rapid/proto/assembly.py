@@ -113,7 +113,7 @@ class Assembly(ABC):
 
 
 class _WithMembers(Assembly):
-    """A message that contains a configuration."""
+    """The assembly of a large message that contains a configuration."""
 
     has_rings = True
 
@@ -140,7 +140,7 @@ class _WithMembers(Assembly):
     def _message(self, configuration: Configuration) -> Message: ...
 
     def _measure(self, raw: pb.Message) -> int:
-        """Leave the metadata to :meth:`_add`, which spares a pass over all members."""
+        """Return a piece's decoding cost without metadata, which :meth:`_add` checks as it reads."""
         return work.without_metadata(self._part(getattr(raw, self.field)))
 
     def _add(self, raw: Any) -> Steps:
@@ -201,7 +201,7 @@ class _NewClusterForced(_WithMembers):
 
 
 class _WithCuts(Assembly):
-    """A message that contains cuts."""
+    """The assembly of a large message that contains cuts."""
 
     def __init__(self, header: Header) -> None:
         super().__init__(header)
@@ -289,7 +289,7 @@ class _Cuts(_WithCuts):
 class _GossipBatch(_WithCuts):
     """A gossip batch, delivered piece by piece.
 
-    Entries are independent of each other, and a large batch at once would take the protocol long to process.
+    Its entries are independent, and a large batch in one step would keep the protocol busy for too long.
     """
 
     kind = GossipBatch

@@ -71,7 +71,7 @@ UNREADABLE = (DecodeError, ValueError, RecursionError)
 """The exceptions that protobuf raises for malformed bytes. In pure Python these include ValueError for text
 that is not valid UTF-8 and, in older releases, RecursionError for nested groups."""
 FULL_PACKET = 9216
-"""The bytes of a message that fills a packet on any network, also with jumbo frames."""
+"""The size of a message that fills a whole packet on any network, even with jumbo frames."""
 FEW = 256
 """Messages with at most this many values are encoded without estimating their size first."""
 
@@ -124,7 +124,7 @@ def encode(message: Message) -> bytes:
 
 
 def pad(encoded: bytes, size: int = FULL_PACKET) -> bytes:
-    """Lengthen an encoded message to at least ``size`` bytes, or to a full packet if that is less."""
+    """Pad an encoded message to at least ``size`` bytes, or to :data:`FULL_PACKET` if that is less."""
     missing = max(0, min(size, FULL_PACKET) - len(encoded))
     return encoded + pb.Message(padding=bytes(missing)).SerializeToString()
 
@@ -497,7 +497,7 @@ def _unpack_gossip(raw: pb.GossipBatch, sender: Endpoint) -> GossipBatch:
 def read_gossip(
     raw: pb.GossipBatch, sender: Endpoint, proposals: tuple[Cut, ...], writes: tuple[Value, ...]
 ) -> GossipBatch:
-    """Read a gossip batch whose proposals and writes were read before."""
+    """Decode a gossip batch, given its already decoded proposals and writes."""
     return GossipBatch(
         sender,
         read_identifier(ClusterId, raw.cluster_id),

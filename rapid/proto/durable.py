@@ -30,7 +30,7 @@ def encode_configuration(state: DurableState) -> bytes:
 
 
 def encode_agreement(state: DurableState, cluster_name: str) -> bytes:
-    """Encode everything else, with the name of the cluster."""
+    """Encode a state without its configuration: the member, its promise and vote, and the cluster name."""
     encoded = pb.DurableState(
         member=values.member(state.member),
         configuration=None if state.configuration is None else state.configuration.digest,
@@ -45,7 +45,7 @@ def encode_agreement(state: DurableState, cluster_name: str) -> bytes:
 
 
 def decode_state(configuration: bytes, agreement: bytes) -> tuple[DurableState, str]:
-    """Decode the two parts: return the state, and the name of the cluster.
+    """Decode the two stored parts of a member's state, and return the state and the cluster name.
 
     Raises :class:`WireError` when a part is malformed, or when they do not belong together.
     """

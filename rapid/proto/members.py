@@ -21,7 +21,7 @@ MEMBERS: Final = b"\x2a"
 
 
 class _Varints(dict[int, bytes]):
-    """The encodings of lengths and ports. Those of one byte, nearly all lengths, are cached."""
+    """Maps lengths and ports to their varint encodings, and caches the one-byte ones."""
 
     def __missing__(self, number: int) -> bytes:
         if number >= 0x80:
@@ -61,5 +61,5 @@ def _encode_entry(entry: tuple[str, str]) -> bytes:
 
 
 def encode_page(members: tuple[Member, ...]) -> bytes:
-    """Encode members of a snapshot; a summary for :meth:`Configuration.summarise`."""
+    """Encode one page of a snapshot's members. :meth:`Configuration.summarise` caches the results."""
     return encode_members(MEMBERS, members)

@@ -26,7 +26,7 @@ from rapid.protocol.recovery.lineage import PREDECESSORS_LIMIT
 
 # Upper bounds for the encoded size of each kind of field, without its strings.
 _FIELDS = 96 + 18 * PREDECESSORS_LIMIT
-"""The fields that only the first piece contains, together."""
+"""An upper bound for the total bytes of the fields that only the first piece contains."""
 _CHANGE = 48
 _ENTRY = 16
 _ALERT = 64
@@ -75,7 +75,7 @@ Encoded = bytes | LargeMessage
 
 
 class _Piece:
-    """A function that makes a piece, and an upper bound for its size in bytes."""
+    """A lazily built piece of a large message: its factory function, and an upper bound for its bytes."""
 
     __slots__ = ("make", "size")
 
@@ -162,8 +162,7 @@ class _Group(NamedTuple):
 
 
 class _Runs:
-    """Splits sequences into runs that each fit into one piece, and returns each run with its size in
-    bytes."""
+    """Splits a message's items into *runs*: lists that fit into one piece, each returned with its size."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -172,11 +171,11 @@ class _Runs:
 
     @property
     def fit_together(self) -> bool:
-        """Whether everything that was divided so far fits into one piece."""
+        """Whether all items split so far would fit into a single piece."""
         return self._total <= self._limit
 
     def _cost(self, size: int, units: int) -> int:
-        """Combine size and work into one cost in bytes, so that a single limit bounds both."""
+        """Combine size and decoding work into one cost in bytes, add it to the total, and return it."""
         cost = max(size, units * self._unit)
         self._total += cost
         return cost
@@ -201,7 +200,10 @@ class _Runs:
         return runs
 
     def _group(self, members: Sequence[Member]) -> Iterator[_Group]:
-        """Measure members in groups that are small against a piece, or else one by one."""
+        """Yield the members in groups with their size and work, singly if a group is too large.
+
+        A group may fill at most a quarter of a piece.
+        """
         for start in range(0, len(members), _GROUP):
             group = _measure_members(members[start : start + _GROUP])
             if 4 * max(group.size, group.units * self._unit) <= self._limit:
@@ -210,7 +212,7 @@ class _Runs:
                 yield from map(_measure, group.changes)
 
     def of_configuration(self, configuration: Configuration) -> list[tuple[int, list[Any]]]:
-        """Split the seats, members and parts of values into runs."""
+        """Split a configuration's seats, members and agreed values into lists that fit one piece each."""
         groups = chain(
             map(_measure, configuration.seats),
             self._group(configuration.members),
@@ -377,7 +379,7 @@ def _measure(change: _Change) -> _Group:
 
 
 def _measure_members(members: Sequence[Member]) -> _Group:
-    """Return the sums of the members' sizes and units."""
+    """Return the members as one group, with their total size in bytes and units of decoding work."""
     texts = [member.endpoint.host for member in members]
     for member in members:
         if member.metadata:

@@ -13,14 +13,14 @@ PART_SIZE = 32 * 1024
 
 
 class Part(NamedTuple):
-    """The data of a value from ``start`` on, up to :data:`PART_SIZE` bytes."""
+    """One part of an agreed value: up to :data:`PART_SIZE` bytes of its data, from ``start`` on."""
 
     value: Value
     start: int
 
     @property
     def size(self) -> int:
-        """An upper bound for its bytes on the wire."""
+        """An upper bound for the encoded size of this part, in bytes."""
         return 48 + len(self.value.name.encode()) + min(PART_SIZE, len(self.value.data) - self.start)
 
     def pack(self) -> pb.ValuePart:

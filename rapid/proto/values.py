@@ -59,7 +59,7 @@ NUMBER: Final = "number"
 COUNT: Final = "count"
 """There are more items, or a longer text, than a valid message can contain."""
 TEXT: Final = "text"
-"""A text for people contains characters that cannot be printed safely."""
+"""A human-readable text contains characters that cannot be printed safely."""
 METADATA: Final = "metadata"
 CONFIGURATION: Final = "configuration"
 """The members or the digest of a snapshot do not match."""
@@ -89,7 +89,7 @@ CACHED_ENTRIES = 8
 """Metadata with at most this many entries are validated once and shared, since many members have equal
 ones."""
 BY_COLUMNS = 16
-"""The fewest members that are read by columns."""
+"""The list length from which members are decoded field by field for all of them, which is faster."""
 
 _STATUSES_BY_NUMBER: Final = {int(status): status for status in Status}
 _REASONS_BY_NUMBER: Final = {int(reason): reason for reason in AlertReason}
@@ -127,7 +127,7 @@ def read_duration(seconds: float) -> float:
 
 
 def read_detail(text: str) -> str:
-    """Read a text for people: one line, without control characters that a terminal would interpret."""
+    """Validate a human-readable text: one line, without control characters that a terminal would obey."""
     if not bounded(text, DETAIL_LIMIT).isprintable():
         raise WireError(TEXT)
     return text
@@ -150,7 +150,7 @@ def read_endpoint(raw: pb.Endpoint) -> Endpoint:
 
 @lru_cache(maxsize=1 << 14)
 def _endpoint(host: str, port: int) -> Endpoint:
-    """Return the same object for equal endpoints, to save memory and checks."""
+    """Validate and return an endpoint. Equal ones share a cached object, to save memory and checks."""
     if not port:
         raise WireError(ENDPOINT)
     try:
@@ -174,7 +174,7 @@ def read_member(raw: pb.Member) -> Member:
 
 
 def read_members(raw: Sequence[pb.Member], most_entries: float = inf) -> list[Member]:
-    """Do the same as :func:`read_member` for a list. A long one is read by columns, which is faster.
+    """Decode and validate a list of members. A long list is converted field by field, which is faster.
 
     Raises :class:`WireError` before it converts more than ``most_entries`` entries of metadata.
     """
@@ -286,13 +286,13 @@ class ValueReader:
         return found
 
     def close(self) -> None:
-        """Require that the last value is complete."""
+        """Raise :class:`WireError` if the last value is incomplete."""
         if self._open:
             raise WireError(CHUNK)
 
 
 def read_values(parts: Iterable[pb.ValuePart]) -> tuple[Value, ...]:
-    """Read values whose parts are all there."""
+    """Decode agreed values from their parts. Raises :class:`WireError` if a value is incomplete."""
     reader = ValueReader()
     found = reader.read(parts)
     reader.close()
@@ -300,7 +300,7 @@ def read_values(parts: Iterable[pb.ValuePart]) -> tuple[Value, ...]:
 
 
 def checked_values(found: Iterable[Value]) -> AgreedValues:
-    """Return the values of a configuration, if they are within the limits."""
+    """Return a configuration's agreed values, or raise :class:`WireError` if they exceed the limits."""
     agreed = bounded(AgreedValues(found), NAMES_LIMIT)
     if agreed.size > TOTAL_LIMIT:
         raise WireError(COUNT)

@@ -37,7 +37,7 @@ class _HasMetadata(Protocol):
 
 
 def of_member(member: _HasMetadata) -> int:
-    """Return the units of a :class:`Member`, or of its protobuf message."""
+    """Return the decoding cost of a :class:`Member`, or of its protobuf message."""
     return CHANGE + len(member.metadata)
 
 
@@ -50,14 +50,14 @@ def of_change(change: Member | Removal) -> int:
 
 
 def of(raw: pb.Message) -> int:
-    """Return the units of a parsed message; above :data:`LIMIT` the result is not exact."""
+    """Return the decoding cost of a parsed message. Above :data:`LIMIT` the result is not exact."""
     kind = raw.WhichOneof("body")
     measure = _OF.get(kind) if kind is not None else None
     return 1 if measure is None else measure(getattr(raw, str(kind)))
 
 
 def without_metadata(raw: pb.Snapshot) -> int:
-    """Return the units of a snapshot, less one for each entry of its members' metadata."""
+    """Return the decoding cost of a snapshot, without the metadata of its members."""
     return CHANGE * len(raw.members) + PART * len(raw.values)
 
 

@@ -1,4 +1,4 @@
-"""Turns a member's changes into calls that add up to its view, whatever was skipped."""
+"""Turns a member's changes into the callbacks of ``Cluster.watch``, even across skipped views."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Call = tuple[Callable[[Any], object], object]
 
 
 class Differences:
-    """The callbacks of :meth:`rapid.Cluster.watch`, and the members that they know.
+    """Holds the callbacks of :meth:`rapid.Cluster.watch`, and the members already reported to them.
 
     With ``plain``, async callbacks are refused.
     """
@@ -42,7 +42,10 @@ class Differences:
         """Each member as the callbacks last received it."""
 
     def list_calls(self, change: Change) -> Iterator[Call]:
-        """Yield the calls that lead from the last view to the view of this change, if it has one."""
+        """Yield each callback and argument needed to get from the last reported view to this change's view.
+
+        Yields nothing for a change without a new view.
+        """
         if not isinstance(change, ViewChange | ViewGap) or change.view == self._view:
             return
         before, self._view = self._view, change.view

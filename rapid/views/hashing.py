@@ -1,4 +1,4 @@
-"""Leaders and owners of keys, computed from a view's members alone: equal for all who hold the view."""
+"""Computes leaders and key owners from a view's members alone, so that all members get the same result."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ Key = TypeVar("Key", bound=RingKey)
 """The type that the caller has chosen for its keys or shards."""
 
 _SPAN = 2.0**-64
-"""From a 64-bit hash to the interval from 0 to 1."""
+"""The factor that scales a 64-bit hash to the interval from 0 to 1."""
 
 
 def eligible(members: Iterable[Member], role: str | None, where: Where | None) -> tuple[Member, ...]:
-    """The members with this ``role`` in their metadata for which ``where`` holds; None does not restrict.
+    """Return the members that have ``role`` and satisfy ``where``. None means no restriction.
 
     A sick member and a script that only sends are never eligible: they would do no work, and serve no key.
     """
@@ -45,13 +45,13 @@ def eligible(members: Iterable[Member], role: str | None, where: Where | None) -
 
 
 def require_where(where: Where | None) -> None:
-    """Raise :class:`SettingsError` unless this is None or a plain function that takes a member."""
+    """Raise :class:`SettingsError` unless ``where`` is None or a plain function that takes a member."""
     if where is not None:
         require_function("where", where, 1, "a plain function that takes a member", plain=True)
 
 
 def leader(members: Iterable[Member], name: str, *, oldest: bool = False) -> Member | None:
-    """The member whose node id has the lowest hash under ``name``; None without members.
+    """Return the member whose node id has the lowest hash under ``name``, or None without members.
 
     The leader among n is random, so one more member becomes the leader with a probability of
     1 / (n + 1), and no function of the members alone can do better. Neither the cluster id nor the
@@ -197,12 +197,15 @@ class HashRing:
         return [at for _, at in rounds]
 
     def _draws(self, key: RingKey) -> list[int]:
-        """Return each member's draw for the key. The first member wins a tie."""
+        """Return each member's hash score for the key, in the order of ``members``."""
         seed = xxh3_64_intdigest(encode_key(key))
         return list(map(xxh3_64_intdigest, self._names, repeat(seed)))
 
     def _cost(self, draw: int, at: int) -> float:
-        """Turn a draw into an exponential variable, so that members win in proportion to their weights."""
+        """Turn the hash score of member ``at`` into an exponential variable. The lowest result wins.
+
+        Members thus win in proportion to their weights.
+        """
         return -log((draw + 0.5) * _SPAN) / self._weights[at]
 
     def __repr__(self) -> str:
@@ -210,7 +213,7 @@ class HashRing:
 
 
 def with_reason(empty: HashRing, reason: str) -> HashRing:
-    """Return a new ring that was given no members, after storing the reason for its errors."""
+    """Store in an empty ring the reason that its errors will give, and return the ring."""
     empty._why_empty = reason
     return empty
 
@@ -259,7 +262,7 @@ def moved_keys(
 
 
 def require_ring(field: str, ring: object) -> None:
-    """Raise :class:`SettingsError`, which names the argument, unless this is a ring."""
+    """Raise :class:`SettingsError` for the argument ``field`` unless ``ring`` is a :class:`HashRing`."""
     if not isinstance(ring, HashRing):
         raise SettingsError(field, f"expected a HashRing, such as view.ring(), got {ring!r}")
 
@@ -280,7 +283,7 @@ def _checked_members(members: Iterable[Member]) -> Iterable[Member]:
 
 
 def encode_key(key: RingKey) -> bytes:
-    """Return the bytes that stand for a key on every member, whatever its interpreter."""
+    """Encode a key as bytes that are the same on every member and interpreter."""
     if isinstance(key, str):
         return key.encode(errors="surrogatepass")
     if isinstance(key, bytes):

@@ -12,7 +12,7 @@ _NO_VERDICT = (AlertReason.UNSTATED, AlertReason.REINFORCED)
 
 
 class Heard(NamedTuple):
-    """An alert about the view ``version``, and when it arrived."""
+    """A received alert, with its arrival time and the version of the view that it is about."""
 
     at: float
     version: int
@@ -27,7 +27,7 @@ class Removed(NamedTuple):
     cluster_id: str
     version: int
     skipped: int | None
-    """The number of missed views, in any of which it may have happened. None without a gap."""
+    """The number of skipped views, any of which may have removed the member. None without a gap."""
     reports: tuple[Heard, ...]
 
 

@@ -1,4 +1,4 @@
-"""The state of a member, as it follows from the changes that it was notified of."""
+"""The state and status of a member, derived from the changes that it was notified of."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class MemberState(StrEnum):
         return self is not MemberState.CLOSED
 
     def after(self, change: Change) -> MemberState:
-        """The state once the member is notified of this change. Leaving and closed are not taken back."""
+        """Return the state that follows this change. ``LEAVING`` and ``CLOSED`` never change."""
         if self in (MemberState.LEAVING, MemberState.CLOSED):
             return self
         match change:
@@ -115,7 +115,7 @@ class MemberStatus:
 
     @classmethod
     def after(cls, view: View | None, changes: Iterable[Change]) -> MemberStatus:
-        """The status that these changes lead to, from the beginning."""
+        """Return the status of a joining member after it has been notified of these changes."""
         state, reason = MemberState.JOINING, None
         for change in changes:
             state = state.after(change)

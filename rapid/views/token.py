@@ -84,7 +84,7 @@ class FencingToken:
         return self.version, 0
 
     def _comparable(self, other: object) -> tuple[int, int] | None:
-        """Return the rank of another token of this cluster; None for any other type."""
+        """Return the other token's sort key, or None if it is no token. Raises for another cluster's."""
         if not isinstance(other, FencingToken):
             return None
         if other.cluster_id != self.cluster_id:

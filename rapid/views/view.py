@@ -1,4 +1,4 @@
-"""Views of the cluster, and their changes, as applications are given them. All of them are frozen."""
+"""The immutable views and view changes that applications receive."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ from rapid.views import hashing as placement
 from rapid.views.token import FencingToken
 
 RESULTS_KEPT = 16
-"""Leaders, and rings, that one view keeps, each for other arguments."""
+"""The number of results of ``leader()``, and of ``ring()``, that one view caches."""
 CHANGES_SHOWN = 6
-"""How many joins, removals and updates the text of a change names. Of the others it gives the number."""
+"""The most joins, removals and updates that the ``repr`` of a change lists. The rest are counted."""
 _PICKLED = {
     "offers": "offers",
     "follows_offers": "follows_offers",
     "_values": "agreed_values",
     "level": "level",
 }
-"""The keyword arguments of a view, by the keys that they have in the pickles of releases."""
+"""Maps the keys in a pickled view, which releases have fixed, to the constructor's keyword arguments."""
 
 
 @dataclass(frozen=True, init=False)

@@ -1,4 +1,4 @@
-"""The status of a block of work on one member."""
+"""The status of a work context on one member."""
 
 from __future__ import annotations
 
