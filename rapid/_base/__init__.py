@@ -1,1 +1,1 @@
-"""What knows nothing of members: checks of arguments, the log, threads, and differences of systems."""
+"""Utilities that are independent of clusters: argument checks, logging, threads and platform differences."""

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from rapid.errors import SettingsError
 
 doubt_listeners: list[Callable[[str, str], None]] = []
-"""The runtime adds its log here, because the layers below it do no I/O."""
+"""The receivers of :func:`report_doubt`. The runtime adds its log, because lower layers do no I/O."""
 
 
 def report_doubt(field: str, problem: str) -> None:
@@ -40,20 +40,23 @@ def require_bool(field: str, value: object) -> None:
 
 
 def require_flag(field: str, value: object) -> None:
-    """Refuse a value that would be misread where a truth value is meant."""
+    """Raise :class:`SettingsError` for text, such as "no", that would be misread as a truth value."""
     if is_misread_as_flag(value):
         require_bool(field, value)
 
 
 def is_misread_as_flag(value: object) -> bool:
-    """Return whether a value is text that does not mean yes. Python takes "no" for true, and "" for false."""
+    """Return whether a value is bytes, or a string other than "1", "true", "yes" and "on".
+
+    Python would take "no" for true, and "" for false.
+    """
     if isinstance(value, str):
         return value.strip().lower() not in ("1", "true", "yes", "on")
     return isinstance(value, bytes)
 
 
 def require_timeout(value: object) -> None:
-    """Refuse a timeout that is neither seconds nor None. One below 0 is over already."""
+    """Raise :class:`SettingsError` unless a timeout is a number or None. A negative one is allowed."""
     if value is not None and (not isinstance(value, int | float) or value != value):
         raise SettingsError("timeout", f"expected a number of seconds, or None for no timeout, got {value!r}")
 

@@ -1,4 +1,4 @@
-"""Checks of the functions that an application passes in, so that a slip is an error before the first call."""
+"""Checks the functions that an application passes in, so that a mistake is an error before the first call."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def is_async(function: object) -> bool:
 
 
 def seems_async(function: object) -> bool:
-    """Return whether a function is async or says so, as an ``AsyncMock`` or a proxy does."""
+    """Return whether a function is async or claims to be, as an ``AsyncMock`` or a proxy does."""
     flags = getattr(getattr(function, "__code__", None), "co_flags", 0)  # those of a mock are a mock
     try:
         return is_async(function) or (isinstance(flags, int) and inspect.iscoroutinefunction(function))
@@ -70,7 +70,10 @@ def require_function(
 
 
 def checked_plain(field: str, function: object, result: Result) -> Result:
-    """Return the result of a plain function, unless it is awaitable. A lambda can hide an async function."""
+    """Return a plain function's result, or raise :class:`SettingsError` if it is awaitable.
+
+    This catches an async function that is hidden in a lambda.
+    """
     if result is not None and type(result) is not bool and inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()
@@ -81,7 +84,7 @@ def checked_plain(field: str, function: object, result: Result) -> Result:
 
 
 def refuse_coroutine(field: str, function: object, result: object) -> None:
-    """As :func:`checked_plain` for a result that is not used, and so may be a task that runs by itself."""
+    """Raise :class:`SettingsError` if an unused result is a coroutine. A task or future is allowed."""
     if inspect.iscoroutine(result):
         checked_plain(field, function, result)
 
@@ -106,7 +109,7 @@ class _Awaiting(Generic[Result]):
 def _find_entry(function: Any) -> partial[Any] | None:
     """Return the Python function that a call enters, with the arguments bound to it; None if in doubt.
 
-    Only exact types count. Mocks, proxies and decorators imitate all that :mod:`inspect` asks for.
+    Only exact types count, because mocks, proxies and decorators imitate everything :mod:`inspect` reads.
     """
     kind = type(function)
     if kind is FunctionType:

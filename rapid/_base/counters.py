@@ -1,7 +1,7 @@
 """The counters in ``Cluster.stats``, and what each of them counts.
 
-A name with a colon has two parts: a family, and the reason for which something is counted there. Both have a
-sentence. The metrics for Prometheus and OpenTelemetry take their names and texts from here.
+A name with a colon has two parts: a family of counters, and a reason within that family. Both have a
+description. The metrics for Prometheus and OpenTelemetry take their names and descriptions from here.
 """
 
 from __future__ import annotations
@@ -275,4 +275,4 @@ COUNTERS: Final[dict[str, str]] = {
     "rejected:new_cluster_with_strangers": "A forced cluster has members that the old cluster did not have.",
     "rejected:unrelated_new_cluster": "A forced cluster does not replace the cluster of this member.",
 }
-"""Each name with one sentence. A family's own sentence stands under its name without a colon."""
+"""The description of each counter. A family is described under its name without a colon."""

@@ -30,7 +30,7 @@ __all__ = ["grpc"]
 VARIABLE = "GRPC_ENABLE_FORK_SUPPORT"
 
 UNSAFE_FORK = "children of this process may crash: gRPC's fork support is on"
-"""The event in the log when a process forks whose children gRPC may crash."""
+"""The log event for a fork after which gRPC may crash the child."""
 
 _WANTED = {VARIABLE: "0", "GRPC_VERBOSITY": "NONE"}
 _FIRST_UNSAFE = (1, 80)
@@ -39,7 +39,7 @@ _OFF = ("0", "no", "false")
 _TIMER = "grpc_global_tim"
 """The name, as Linux shows it, of the thread that gRPC runs for as long as it is in use."""
 _THREADS = (_TIMER, "event_engine", "lifeguard")
-"""The names of all its threads. The others may end some milliseconds after the last channel was closed."""
+"""The names of all gRPC threads. Some may end a few milliseconds after the last channel was closed."""
 ENDING_TIMEOUT = 0.2
 """How long a fork waits for gRPC's threads to end, in seconds."""
 
@@ -49,7 +49,7 @@ def _number(version: str) -> tuple[int, ...]:
 
 
 def threads_of_grpc() -> set[str]:
-    """The names of the threads that gRPC is running in this process. Only Linux can tell; empty elsewhere.
+    """Return the names of gRPC's threads in this process. The result is empty except on Linux.
 
     A thread gets its name when it first runs, so this misses gRPC for a moment after its first use.
     """
@@ -71,7 +71,7 @@ def _thread_name(task: str) -> str:
 def require_threads() -> None:
     """Raise :class:`StateError` unless gRPC runs already, or this process can start its threads.
 
-    It tries them out, because the limits of the user, of the control group and of memory all apply.
+    The check starts trial threads, because the limits of the user, the control group and memory all apply.
     """
     if threads_of_grpc():
         return
@@ -114,7 +114,7 @@ finally:
 
 
 def is_safe(version: str, value: str | None, *, was_imported: bool) -> bool:
-    """Whether forked children are safe with this version of gRPC.
+    """Return whether forked children are safe with this version of gRPC.
 
     ``value`` is the value of the environment variable, or None when it is not set. ``was_imported`` tells
     whether gRPC had been imported before this module.
@@ -129,9 +129,9 @@ _used_before_fork: int | None = None
 
 
 def _note_fork() -> None:
-    """Note, before a fork, whether gRPC is in use; the child inherits the note.
+    """Record before a fork whether gRPC is in use, in a variable that the child inherits.
 
-    gRPC may be ending. Then wait for that, because a child forked meanwhile would hang when it uses gRPC.
+    If gRPC is shutting down, wait for that, because a child forked meanwhile would hang when it uses gRPC.
     """
     global _used_before_fork
     if _used_before_fork is not None:
@@ -145,7 +145,7 @@ def _note_fork() -> None:
 
 
 def _forget_fork() -> None:
-    """Clear the note in the parent after the fork, because it is true only for the child."""
+    """Clear the parent's record that gRPC was in use at a fork, which applies only to the child."""
     global _used_before_fork
     if _used_before_fork == os.getpid():
         _used_before_fork = None
@@ -171,7 +171,7 @@ def require_usable() -> None:
 
 @cache
 def start_real_poller() -> None:
-    """Start the poller of grpc.aio for good, on a real thread. As a greenlet it would never yield."""
+    """Start grpc.aio's poller permanently, on an OS thread. As a greenlet it would never yield."""
     with substitute_real_threads(sys.modules["grpc._cython.cygrpc"]):
         grpc.aio.init_grpc_aio()
 

@@ -1,4 +1,4 @@
-"""Keeps what one call, message or request tells Sentry out of the reports of the next.
+"""Isolates Sentry's scopes, so that data of one call, message or request stays out of the next one's reports.
 
 A copy of a ``contextvars`` context is not enough: Sentry keeps the user, the tags and the request in mutable
 scopes, which all copies share.

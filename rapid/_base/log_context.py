@@ -15,13 +15,15 @@ from functools import partial
 from rapid._base.isolation import isolate
 
 OF_WORK = "rapid."
-"""Begins the name of each variable that ties code to a lease. A handler is no part of the work that has
-logged, so a task that it starts must not end with that work."""
+"""The name prefix of the context variables that tie code to a lease. Log handlers do not inherit these, so
+that a task that a handler starts is not cancelled with the work that logged.
+"""
 
 
 def bind_context(emit: Callable[[], None], level: int) -> Callable[[], None]:
-    """Return a function that emits a record in the present context, on any thread."""
-    # the caller may name another user before its error is emitted; lesser records leave it breadcrumbs
+    """Return a function that calls ``emit`` with the current context variables, on any thread."""
+    # Errors get a copy of Sentry's scope, since the caller may set another user before they are emitted.
+    # Lower levels share the scope, so that they add breadcrumbs to it.
     with isolate() if level >= logging.ERROR else nullcontext():
         return partial(Context().run, _emit_in, copy_context(), emit)
 

@@ -1,6 +1,6 @@
 """The thread on which log handlers run.
 
-``logging.handlers.QueueListener`` does not do: its thread never ends by itself, dies with a handler that
+``logging.handlers.QueueListener`` is not suitable: its thread never ends by itself, dies with a handler that
 raises, and is missing in a forked child.
 """
 
@@ -18,7 +18,7 @@ from rapid._base.concurrency.threads import Thread, start_application_thread
 from rapid._base.concurrency.waiting import Queue, wait_for_all
 
 LIMIT = 1000
-"""Records that wait for the thread; further records are dropped and counted."""
+"""The most records that may wait for the thread. Further records are dropped and counted."""
 IDLE = 1.0
 """Seconds after the last record that the thread ends."""
 FLUSH_TIMEOUT = 0.5
@@ -28,7 +28,7 @@ Emit = Callable[[], None]
 
 
 class LogThread:
-    """A bounded queue of records, with a thread while there are some. No method but ``flush`` blocks.
+    """A bounded queue of log records, and an on-demand thread that emits them. Only ``flush`` blocks.
 
     ``report_dropped`` gets the number of records that did not fit, or whose handlers have raised.
     """
@@ -53,7 +53,7 @@ class LogThread:
         return self._thread is not None
 
     def submit(self, emit: Emit) -> None:
-        """Emit a record on the thread, or drop it."""
+        """Queue a record for the log thread, or drop it if the queue is full or no thread can start."""
         with self._lock:
             if len(self._queue) >= self._limit or not self._start():
                 self._dropped += 1

@@ -1,4 +1,4 @@
-"""What the public frozen dataclasses need beyond the standard decorator."""
+"""Helpers for the public frozen dataclasses: old pickles, subclassing and fast construction."""
 
 from __future__ import annotations
 
@@ -48,7 +48,10 @@ def make_many(cls: type[_Value], *columns: Sequence[object]) -> list[_Value]:
 
 
 def set_state(self: Any, state: list[object] | dict[str, object]) -> None:
-    """Restore a pickle. An earlier release may have had no slots, or lacked the last fields."""
+    """Restore a frozen dataclass from its pickled state, which may be in an earlier release's format.
+
+    An earlier release may have had no slots, or lacked the last fields.
+    """
     if not isinstance(state, dict):
         state = {field.name: value for field, value in zip(fields(self), state, strict=False)}
     for field in fields(self):

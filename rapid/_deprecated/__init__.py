@@ -1,4 +1,4 @@
-"""The names of earlier releases that have a successor. Only this package lists them.
+"""The deprecated names of earlier releases, with their replacements. Only this package lists them.
 
 A module with such names ends with ``deprecated.install(__name__)``. Using one gives a ``DeprecationWarning``
 that names its successor. Type checkers see only the successors.
@@ -57,19 +57,19 @@ def command_line(command: str, arguments: Sequence[str]) -> list[str]:
 
 
 def with_json_keys(report: dict[str, Any]) -> dict[str, Any]:
-    """Return an alert, or the reasons for a removal, with the deprecated keys beside their successors."""
+    """Return a copy of a JSON report, with each renamed key also under its deprecated name."""
     return report | {old: report[new] for old, new in names.JSON_KEYS.items() if new in report}
 
 
 def with_counter_keys(counts: Mapping[str, int]) -> dict[str, int]:
-    """Return counts for JSON output, sorted, with the deprecated keys beside their successors."""
+    """Return sorted counts for JSON output, with each renamed counter also under its deprecated key."""
     from rapid._deprecated.counters import former_counts
 
     return dict(sorted({**former_counts(counts), **counts}.items()))
 
 
 class Counts(Counter[str]):
-    """Counts that also answer to the deprecated keys. Iteration yields only the current keys."""
+    """A ``Counter`` that also accepts deprecated keys, with a warning. Iteration yields current keys."""
 
     def __missing__(self, key: str) -> int:
         return dict.get(self, self._current(key), 0)
@@ -92,7 +92,7 @@ class Counts(Counter[str]):
 
 
 class _Alias:
-    """An attribute of a class or of its instances that stands for another one."""
+    """A descriptor for a deprecated attribute: it warns, and returns the attribute that replaces it."""
 
     def __init__(self, old: str, new: str) -> None:
         self._old = old
@@ -148,7 +148,7 @@ def _status_of(cluster: Any) -> Any:
 
 
 def warn(old: str, new: str) -> None:
-    """Warn at the line of the application, since Python shows the warning depending on that module."""
+    """Issue a ``DeprecationWarning`` at the application's line, whose module decides whether it shows."""
     frame, level = sys._getframe(), 1
     while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] in (_PACKAGE, "dataclasses"):
         frame, level = frame.f_back, level + 1
@@ -156,5 +156,5 @@ def warn(old: str, new: str) -> None:
 
 
 def _warn_operator(old: str, new: str) -> None:
-    """Warn in the name of ``__main__``, whose deprecation warnings Python shows by default."""
+    """Issue a ``DeprecationWarning`` as if from ``__main__``, where Python shows it by default."""
     warnings.warn_explicit(f"{old} is deprecated; use {new}", DeprecationWarning, _PACKAGE, 0, "__main__")

@@ -110,7 +110,7 @@ Reworded ``reason`` labels have no aliases: a second series in one metric would 
 """
 
 OPENTELEMETRY_METRIC: Final = ("rapid.stats", "counter", "1", "Deprecated; use the metric of each counter.")
-"""The name, kind, unit and description of the one metric that had all counters."""
+"""The name, kind, unit and description of the deprecated metric that combined all counters."""
 OPENTELEMETRY_ATTRIBUTES = ("rapid.stat",)
 
 _FORMER = {new: old for old, new in SUCCESSORS.items()}

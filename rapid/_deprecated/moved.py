@@ -82,7 +82,7 @@ _FIRST_STATES = {"member": "healthy", "quorum lost": "quorum_lost"}
 
 
 def find_successor(name: str) -> str | None:
-    """Return the present name of a former module, which may not exist; None for any other name."""
+    """Return the current path for an old module path, or None. The result may name no real module."""
     if not name.startswith("rapid."):
         return None
     top, dot, inner = MODULES.get(name, name).removeprefix("rapid.").partition(".")
@@ -92,8 +92,8 @@ def find_successor(name: str) -> str | None:
 class _Forwarder:
     """An import finder and loader for the former modules.
 
-    A path of 0.7.0 gives the present module itself, so that patching it has an effect. An older one gives a
-    module with the successor's public names, and with the names that these had then.
+    A path of 0.7.0 gives the current module itself, so that patching it has an effect. An older path gives a
+    new module with the current module's public names, and their deprecated aliases.
     """
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
@@ -107,7 +107,10 @@ class _Forwarder:
         return ModuleSpec(name, self, origin=found.origin, is_package=is_package)  # type: ignore[arg-type]  # importlib.abc is slow to import
 
     def get_code(self, name: str) -> CodeType:
-        """Serve ``python -m``: a ``rapid run`` that was upgraded while it runs starts its guards that way."""
+        """Return code that runs the moved module, so that ``python -m`` works with an old path.
+
+        A ``rapid run`` that was upgraded while it runs starts its guard processes that way.
+        """
         call = f"runpy.run_module({find_successor(name)!r}, run_name='__main__', alter_sys=True)"
         return compile(f"import runpy; {call}", name, "exec")
 
@@ -128,7 +131,7 @@ class _Forwarder:
 
 
 def install(settings: Any, member_state: Any) -> None:
-    """Forward the former modules, and let these two classes read the values of 0.0.1."""
+    """Make old module paths importable, and let ``Settings`` and ``MemberState`` load pickles of 0.0.1."""
     # first, or Python would load a second copy of a module through the former name of its package
     sys.meta_path.insert(0, _Forwarder())
     settings.__setstate__ = _accept_first_settings(settings.__setstate__)

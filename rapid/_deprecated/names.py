@@ -37,7 +37,7 @@ GLOBALS = {
 """Names by module. A successor is written as ``module:name``."""
 
 ADVICE = {"rapid._deprecated:_status_of": "cluster.status"}
-"""What to use in place of an adapter."""
+"""The replacement that a warning recommends, for names that resolve to a private adapter function."""
 
 ATTRIBUTES = {
     "rapid": {"Settings": SETTINGS},
@@ -67,6 +67,6 @@ FLAGS = {
 }
 
 EXTRAS = ("dev", "docs", "fuzz", "package", "placement")
-"""pyproject.toml has their contents. An installer gives no way to warn of them."""
+"""The deprecated extras. pyproject.toml has their contents, and an installer cannot warn of them."""
 
 JSON_KEYS = {"ground": "reason", "judge": "failure_detector"}

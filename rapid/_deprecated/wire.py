@@ -1,7 +1,7 @@
-"""What earlier releases send and read differently.
+"""Compatibility with the wire behaviour of earlier releases.
 
-Release 0.0.1 sends frames of up to 4 MiB, and cannot read a view in pieces. So one join cannot work with it:
-that of a view larger than a frame.
+Release 0.0.1 sends frames of up to 4 MiB, and cannot read a view in pieces. So a join between it and a later
+release fails if the view is larger than a frame.
 """
 
 from __future__ import annotations
@@ -15,11 +15,14 @@ FRAME_TOO_LARGE = (
     f"it sent a frame above message_limit, as release 0.0.1 does for a view above 64 KiB; {_REMEDY}"
 )
 ABSENT_IN_0_2 = b"it does not offer "
-"""How release 0.2.0, which has no kind of reply for that, begins to refuse a call to an unknown service."""
+"""The start of the error text with which release 0.2.0 refuses a call to an unknown service."""
 
 
 def refuse_pieces(message: Message, receiver: Endpoint | None, attempt: int) -> JoinReply | None:
-    """Return the refusal to send in place of a view in pieces, or None when the receiver can read those."""
+    """Return a join refusal to send instead of a large snapshot if the receiver runs 0.0.1, else None.
+
+    That release cannot read a snapshot in pieces.
+    """
     if not isinstance(message, Snapshot) or receiver is None:
         return None
     view = message.configuration

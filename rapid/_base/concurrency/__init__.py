@@ -1,1 +1,1 @@
-"""Helpers for threads, tasks and event loops. They know nothing of members."""
+"""Helpers for threads, tasks and event loops, independent of clusters."""

@@ -1,8 +1,8 @@
 """Calls the application's functions: callbacks, handlers, checks and providers.
 
-A function can cancel the task that runs it, and before Python 3.13 a failed ``TaskGroup`` leaves that task
-marked as cancelled. So neither a ``CancelledError`` nor ``cancelling()`` of such a task means that the
-library should stop. A caller asks its own state instead, or a task on which no such function runs.
+An application's function can cancel the task that runs it, and before Python 3.13 a failed ``TaskGroup``
+leaves that task marked as cancelled. So neither a ``CancelledError`` nor ``cancelling()`` on that task means
+that the library should stop. A caller checks its own state instead, or a task that runs no application code.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Spawn = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
 async def attempt(
     function: Callable[..., object], *arguments: object, is_awaited: Callable[[object], bool] = isawaitable
 ) -> Outcome:
-    """Call a function on the present task, and await its result if it is awaitable. This never raises."""
+    """Call a function on the current task, awaiting it if needed. Return ``(result, exception)``."""
     try:
         result: Any = function(*arguments)
         if result is not None and is_awaited(result):
@@ -34,7 +34,10 @@ async def attempt(
 
 
 async def attempt_apart(function: Callable[..., object], *arguments: object) -> Outcome:
-    """As :func:`attempt`, on a new task. A cancelled caller cancels the call, awaits it, and raises."""
+    """Call a function on a new task, and return ``(result, exception)``.
+
+    If the caller is cancelled, cancel the call, wait for it to end, and re-raise the cancellation.
+    """
     outcome: Outcome = None, asyncio.CancelledError()
 
     async def call() -> None:
@@ -54,10 +57,10 @@ async def attempt_apart(function: Callable[..., object], *arguments: object) -> 
 
 
 class Worker:
-    """Keeps a series of calls going: however its task ends, another follows while ``is_due()`` holds.
+    """Runs ``work()`` on one task at a time, and starts a new task whenever ``is_due()`` is still true.
 
-    ``work`` makes the calls, and keeps its position outside its task. It returns as soon as a call may have
-    left something on that task, such as a cancellation.
+    ``work`` calls the application's functions, and keeps its progress outside its task. It returns as soon as
+    a call may have affected the task, for example by cancelling it.
     """
 
     def __init__(
@@ -68,7 +71,7 @@ class Worker:
         self._is_busy = False
 
     def wake(self) -> None:
-        """Start a task, if calls are due and none is making them."""
+        """Start a task for ``work``, if work is due and no task is running."""
         if not self._is_busy and self._is_due():
             self._is_busy = True  # first, because an eager task may wake this again
             self.task = self._spawn(self._work())

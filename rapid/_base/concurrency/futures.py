@@ -18,9 +18,9 @@ Result = TypeVar("Result")
 
 
 def create_future() -> Future[Any]:
-    """Return a future with a lock of the system. Threads wait for it through :mod:`.waiting`."""
+    """Return a future whose lock works between real threads. Wait for it through :mod:`.waiting`."""
     future: Future[Any] = Future()
-    if green.has_green_threads():  # its locks can lose a wake-up from another thread
+    if green.has_green_threads():  # gevent's locks can lose a wake-up from another thread
         future._condition = Condition(RLock())
     return future
 
@@ -36,7 +36,7 @@ def settle(future: Future[Result], function: Callable[[], Result]) -> None:
 
 
 def submit(coroutine: Coroutine[Any, Any, Result], loop: AbstractEventLoop) -> Future[Result]:
-    """As ``asyncio.run_coroutine_threadsafe``, with a future from :func:`create_future`."""
+    """Run a coroutine on ``loop`` from any thread, and return a future from :func:`create_future`."""
     future: Future[Result] = create_future()
 
     def begin() -> None:

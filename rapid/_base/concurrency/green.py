@@ -1,4 +1,4 @@
-"""All that the library knows of gevent and eventlet.
+"""The library's support for gevent and eventlet.
 
 Both run many *greenlets* on one thread, under a scheduler, the *hub*. A greenlet must wait through its hub,
 or it stops all others. Its sockets work only on the thread of that hub.
@@ -28,7 +28,7 @@ EXIT_TIMEOUT = 1.0
 """Seconds for which the end of the process waits for the library's threads."""
 
 Waiter = tuple[Callable[[float | None], object], Callable[[], None]]
-"""A function that sleeps for at most so many seconds, and one with which any thread ends that sleep."""
+"""A pair of functions: one sleeps with a timeout in seconds, and the other wakes it from any thread."""
 
 _own_threads: set[int] = set()
 """The library's threads."""
@@ -84,13 +84,16 @@ def count_threads() -> int:
 
 
 def halts_threads() -> bool:
-    """Return whether no green thread can run until the caller returns, as in most signal handlers."""
+    """Return whether the caller runs in gevent's hub, so that no green thread can run until it returns.
+
+    That is the case in most signal handlers.
+    """
     gevent: Any = sys.modules.get("gevent")
     return has_green_threads() and gevent.getcurrent() is gevent.get_hub()
 
 
 def find_subprocess() -> Any:
-    """Return a module ``subprocess`` that works on any thread. That of gevent needs the main one."""
+    """Return a ``subprocess`` module that works on any thread. gevent's works only on the main thread."""
     is_patched = uses_gevent() or _is_patched_by_eventlet("os", "select", "subprocess")
     return _load_subprocess() if is_patched else import_module("subprocess")
 
@@ -122,7 +125,7 @@ def own_thread() -> Iterator[None]:
 
 
 def _end_hub(hub: Any) -> None:
-    """Free a hub. A socket that outlives the thread holds the hub's loop, and needs it in order to close."""
+    """Destroy a gevent hub but keep its loop, which a socket that outlives the thread needs to close."""
     if type(hub.loop).__module__ != "gevent.libev.corecext":  # the only loop that frees itself
         finalize(hub, hub.loop.destroy).atexit = False
     hub.destroy(destroy_loop=False)
@@ -132,7 +135,7 @@ def _end_hub(hub: Any) -> None:
 
 @atexit.register
 def _wait_for_own_threads() -> None:
-    """Let threads end before the interpreter does. It crashes if it must stop one inside a greenlet."""
+    """Wait briefly at exit for the library's threads: Python crashes if it stops one in a greenlet."""
     if uses_gevent() or _is_patched_by_eventlet("socket"):
         until = originals.monotonic() + EXIT_TIMEOUT
         # after a fork the threads are gone
@@ -141,14 +144,14 @@ def _wait_for_own_threads() -> None:
 
 
 def remember_hub() -> None:
-    """Note the application's hub, and create it if the caller has none."""
+    """Record the application's gevent hub for :func:`spawn`, creating one if the caller has none."""
     global _home
     if get_ident() not in _own_threads and (_home is None or not _home.main_hub or _home.loop is None):
         _home = sys.modules["gevent"].get_hub()
 
 
 def spawn(function: Callable[[], object]) -> None:
-    """Run a function in a greenlet beside those of the application. Thread-safe; it never switches."""
+    """Run a function in a new greenlet on the application's hub. Thread-safe, and never yields."""
     remember_hub()
     if _home is None or _home.loop is None:
         raise RuntimeError("gevent's hub is unknown; monkey-patch before the first member starts")
@@ -158,7 +161,7 @@ def spawn(function: Callable[[], object]) -> None:
 def find_waiter() -> AbstractContextManager[Waiter] | None:
     """Return a waiter that lets other greenlets run, or None if the caller must block its thread.
 
-    A hub cannot wait through itself, and it is the caller in most signal handlers.
+    The result is None in the hub itself, which cannot wait, and which runs most signal handlers.
     """
     if get_ident() in _own_threads:
         return None
@@ -195,12 +198,12 @@ def _wait_in_eventlet() -> Iterator[Waiter]:
 
 
 class _ElapsedError(Exception):
-    """Ends a sleep. A ``TimeoutError`` could be the application's."""
+    """Signals the timeout of a sleep under eventlet. A ``TimeoutError`` could be the application's."""
 
 
 @contextmanager
 def _revocable(function: Callable[[], object]) -> Iterator[Callable[[], None]]:
-    """Yield a function that makes the call at most once, and never after the block."""
+    """Yield a wrapper that calls ``function`` at most once, and never after the ``with`` block."""
     lock, pending = RLock(), [function]
 
     def call() -> None:

@@ -28,7 +28,7 @@ class Loop(asyncio.SelectorEventLoop):
         return monotonic()
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]  # its arguments are not checked
-        if executor is None and green.uses_gevent():  # which has patched the default executor's queue
+        if executor is None and green.uses_gevent():  # gevent has patched the default executor's queue
             return asyncio.wrap_future(
                 self._call_on_thread(partial(func, *args), "rapid executor"), loop=self
             )
@@ -45,7 +45,10 @@ class Loop(asyncio.SelectorEventLoop):
 
 @contextmanager
 def _lend_child_watcher() -> Iterator[None]:
-    """Let seed providers and health checks start a subprocess under uvloop's policy, which watches none."""
+    """Temporarily give the loop policy a child watcher if it lacks one, as uvloop's does.
+
+    Seed providers and health checks need one to start a subprocess.
+    """
     if sys.version_info < (3, 14) and sys.platform != "win32":
         policy = asyncio.get_event_loop_policy()
         method = getattr(policy.get_child_watcher, "__func__", None)

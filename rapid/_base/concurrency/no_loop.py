@@ -1,4 +1,4 @@
-"""Keeps calls that block away from event loops."""
+"""Refuses blocking calls on a thread that runs an event loop."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""The system's clock, selector and locks, whatever the application has patched, and whenever.
+"""The unpatched clock, selector and locks, regardless of what the application patches and when.
 
 freezegun, gevent and eventlet replace attributes of the standard modules. The library uses private copies of
 those modules, which are not in ``sys.modules``, so it needs to know neither the patches nor their order.
@@ -17,7 +17,7 @@ __all__ = ["Lock", "RLock", "select", "selectors", "system", "thread", "time"]
 
 
 def load_copy(name: str, **imports: object) -> ModuleType:
-    """Load a standard module anew. Its own imports prefer the given modules."""
+    """Load a private copy of a standard module, whose imports use the modules in ``imports`` first."""
 
     def find(wanted: str, *arguments: Any) -> object:
         return imports.get(wanted) or __import__(wanted, *arguments)

@@ -41,14 +41,16 @@ def is_cancelled(task: asyncio.Task[Any]) -> bool:
 
 
 def is_being_closed(error: BaseException, task: asyncio.Task[Any] | None) -> bool:
-    """Return whether an error that was just raised ends a task from outside, as the collector does."""
+    """Return whether a task's coroutine got this error from outside, as from the garbage collector."""
     if not isinstance(error, asyncio.CancelledError | GeneratorExit):
         return False
     return task is None or asyncio.current_task(task.get_loop()) is not task
 
 
 def shield_from_anyio(error: BaseException | None) -> AbstractContextManager[object]:
-    """Shield the clean-up after an error from a cancelled scope of anyio, which would cancel each wait.
+    """Return a context manager that protects the clean-up after ``error`` from anyio's cancellation.
+
+    A cancelled scope of anyio would otherwise cancel every wait in the clean-up.
 
     ``Task.cancel()`` still interrupts the clean-up.
     """
@@ -59,7 +61,7 @@ def shield_from_anyio(error: BaseException | None) -> AbstractContextManager[obj
 
 
 async def wait_despite_cancellation(future: Future[Any], seconds: float) -> None:
-    """Wait for a future, for so many seconds at most. The caller must raise a cancellation afterwards."""
+    """Wait up to ``seconds`` for a future, ignoring cancellation. The caller must re-raise that."""
     now, waiting = asyncio.get_running_loop().time, asyncio.wrap_future(future)
     deadline = now() + seconds
     while not waiting.done() and now() < deadline:

@@ -1,4 +1,4 @@
-"""Creates every thread and event loop of the library, so that none depends on who has asked for it.
+"""Creates all of the library's threads and event loops, so that none inherits state from its creator.
 
 Threads are daemons, and begin with an empty context. Loops use the system's clock and selector, and leave the
 caller's event loop and signal wake-up alone. ``tests/test_architecture.py`` forbids other ways.
@@ -35,10 +35,10 @@ class Thread(Protocol):
 
 
 def start_thread(function: Callable[[], object], name: str, *, inherits: bool = False) -> Thread:
-    """Call a function on a new thread of the system. Raise ``RuntimeError`` if none can be started.
+    """Call a function on a new OS thread, even under gevent. Raise ``RuntimeError`` if that fails.
 
-    Sentry and OpenTelemetry pass the starter's context on to a thread. They can do so only with ``inherits``,
-    which is for a thread that serves nobody but its starter.
+    Sentry and OpenTelemetry pass the caller's context variables on to a new thread. ``inherits`` allows that;
+    use it only for a thread that works for the caller alone.
     """
     if not green.has_green_threads():
         return _start_standard(function, name, inherits)
@@ -51,7 +51,7 @@ def start_thread(function: Callable[[], object], name: str, *, inherits: bool = 
 
 
 def start_application_thread(function: Callable[[], object], name: str, *, inherits: bool = True) -> Thread:
-    """As :func:`start_thread`, for code of the application, which gets the kind of thread that it expects.
+    """Run application code on a new thread of the kind that the application expects.
 
     Where gevent has patched threads, that is a greenlet of the application's hub. So the function must wait
     only through :mod:`.waiting`.
@@ -64,14 +64,14 @@ def start_application_thread(function: Callable[[], object], name: str, *, inher
 
 
 def call_on_thread(function: Callable[[], Result], name: str) -> Future[Result]:
-    """As :func:`start_thread`, but return a future of the function's result."""
+    """Call a function on a new OS thread, and return a future of its result."""
     future: Future[Result] = uncancellable_future()
     start_thread(lambda: settle(future, function), name)
     return future
 
 
 def start_timer(seconds: float, function: Callable[[], object]) -> None:
-    """Call a function after a delay, whatever the other threads are doing."""
+    """Call a function after a delay, on a new thread of its own."""
 
     def wait() -> None:
         Event().wait(seconds)
@@ -82,7 +82,7 @@ def start_timer(seconds: float, function: Callable[[], object]) -> None:
 
 @contextmanager
 def substitute_real_threads(module: ModuleType) -> Iterator[None]:
-    """Let another library's module start threads of the system during a block."""
+    """Make another library's module start OS threads, not greenlets, during a ``with`` block."""
 
     def create(target: Callable[[], object], **options: object) -> _BareThread:
         return _BareThread(target, module.__name__)
@@ -107,7 +107,7 @@ def _run_as_own(function: Callable[[], object]) -> None:
 
 
 class _BareThread:
-    """A thread of the system, in a process whose ``threading.Thread`` is a greenlet."""
+    """A thread handle that does not rely on ``threading.Thread``, for when gevent has patched that."""
 
     native_id: int | None = None
 
@@ -165,7 +165,7 @@ def start_loop(name: str) -> AbstractEventLoop:
 
 
 def run_loop(main: Coroutine[Any, Any, Result]) -> Result:
-    """As ``asyncio.run``, on a thread that this module has started."""
+    """Run a coroutine like ``asyncio.run``, on a library loop. Call it on one of the library's threads."""
     import asyncio
 
     with asyncio.Runner(loop_factory=create_loop) as runner:

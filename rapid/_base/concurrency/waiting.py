@@ -1,4 +1,4 @@
-"""How a thread waits for another. Every wait of the blocking API ends up in :meth:`Event.wait`."""
+"""Events, queues and waits that work between threads and greenlets. All blocking waits use them."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _block_thread() -> Iterator[green.Waiter]:
 
 
 class Queue(Generic[Result]):
-    """A queue with one reader. gevent replaces those of :mod:`queue` with some that are not thread-safe."""
+    """A thread-safe queue with one reader. gevent replaces the standard queues with unsafe ones."""
 
     def __init__(self) -> None:
         self._items, self._filled = deque[Result](), Event()
@@ -101,7 +101,7 @@ def wait_for_all(futures: Iterable[Future[Any]], timeout: float | None = None) -
 
 
 def wait_for_result(future: Future[Result], timeout: float | None = None) -> Result:
-    """Return or raise as ``future.result(timeout)`` does."""
+    """Wait for a future and return its result, like ``future.result(timeout)`` but safe under gevent."""
     if not wait_for_all([future], timeout):
         raise TimeoutError
     return future.result()
@@ -109,7 +109,7 @@ def wait_for_result(future: Future[Result], timeout: float | None = None) -> Res
 
 @contextmanager
 def released(lock: RLock) -> Iterator[None]:
-    """Release a lock for a block, as often as the calling thread holds it, which may be never."""
+    """Fully release a reentrant lock during a ``with`` block, if this thread holds it, then restore it."""
     depth = 0
     try:
         with suppress(RuntimeError):

@@ -1,4 +1,4 @@
-"""What differs between Linux, macOS and Windows in files, their locks, processes and pipes.
+"""The differences between Linux, macOS and Windows in files, file locks, processes and pipes.
 
 The other such places are ``runtime/gil/`` and ``runtime/sigterm.py``, ``concurrency/`` for loops and waits,
 and ``bench/machine.py`` for measurements. Code that needs Unix imports from :mod:`.unix`.

@@ -18,13 +18,13 @@ _descriptors: set[int] = set()
 
 
 def format_sqlite_uri(path: PurePath) -> str:
-    """Return the URI of an absolute path. SQLite accepts the server of a share only inside the path."""
+    """Return the SQLite URI of an absolute path. The server of a UNC path must be in the URI's path."""
     uri = path.as_uri()
     return uri if uri.startswith("file:///") else f"file://{uri.removeprefix('file:')}"
 
 
 class LockedFile:
-    """A new file, which has its lock and its first content before it has its name. Raises OSError."""
+    """Creates a file that is locked and written before it appears under its name. Raises OSError."""
 
     def __init__(self, path: Path, content: bytes) -> None:
         hidden = path.with_name(f".{path.name}.new")
@@ -65,13 +65,16 @@ class LockedFile:
 
 
 class WatchedFile:
-    """A :class:`LockedFile` of any process, open for reading on one thread. Raises OSError."""
+    """Opens any process's :class:`LockedFile`, to read it and test its lock. Raises OSError.
+
+    Use it on one thread.
+    """
 
     def __init__(self, path: Path) -> None:
         self._descriptor = _open(path, create=False)
 
     def is_locked(self) -> bool:
-        """Return whether its creator still holds the lock. Other watchers do not affect the answer."""
+        """Return whether the file's creator still holds its lock. Other watchers do not affect this."""
         try:
             _lock(self._descriptor, exclusive=False)
         except BlockingIOError:
@@ -152,7 +155,7 @@ def _unlock(descriptor: int) -> None:
 
 
 def close_now(descriptor: int) -> None:
-    """Close a pipe or a folder. gevent's ``os.close`` leaves that to a hub, which may never run."""
+    """Close the descriptor of a pipe or folder now. gevent's ``os.close`` may defer that forever."""
     os.closerange(descriptor, descriptor + 1)
 
 

@@ -77,7 +77,10 @@ def is_range_locked(descriptor: int, start: int, stop: int) -> bool:
 def _control(
     descriptor: int, action: Literal["lock", "share", "unlock", "test"], start: int = 0, length: int = 0
 ) -> bool:
-    """Act on a range, by default the whole file. Return whether the system's answer names a lock."""
+    """Lock, unlock or test a byte range, by default the whole file.
+
+    For ``"test"``, return whether another descriptor holds a conflicting lock.
+    """
     if sys.platform != "linux":
         raise OSError(errno.ENOTSUP, _UNSUPPORTED)
     import fcntl

@@ -1,4 +1,4 @@
-"""The standard modules, for code that Windows never reaches, such as that of ``rapid run``.
+"""Re-exports standard modules for Unix-only code, such as ``rapid run``, so that mypy passes for Windows.
 
 They are unchanged, and mypy checks their use for Linux and macOS. Only for Windows do they have no types.
 """

@@ -19,7 +19,9 @@ _ATTRIBUTE_NORMAL = 0x80
 _FAIL_IMMEDIATELY, _EXCLUSIVE_LOCK = 0x1, 0x2
 _ERROR_LOCK_VIOLATION = 33
 _LOCKED_BYTE = 1 << 30
-"""Nobody else can read a locked byte, so it lies beyond the end of the file. All releases must agree."""
+"""The offset of the locked byte, which all releases must share. It lies beyond the end of the file, because
+other processes cannot read a locked byte.
+"""
 
 
 class _Overlapped(ctypes.Structure):
@@ -71,5 +73,5 @@ def unlock(descriptor: int) -> None:
 
 
 def is_wine() -> bool:
-    """Return whether Wine stands in for Windows."""
+    """Return whether this process runs under Wine."""
     return hasattr(ctypes.WinDLL("ntdll"), "wine_get_version")
