@@ -40,7 +40,7 @@ def share(n: int, part: float) -> int:
 
 
 def minority(n: int = 200, seed: int = 1, *, part: float = 0.1) -> World:
-    """A minority is cut off. The majority removes it, and its members report the loss of the quorum.
+    """Cut off a minority, and check that the majority removes it and that it reports the lost quorum.
 
     That takes at most the time of the failure detector, twice ``reinforcement_timeout``, an exchange with a
     random member, and ``quorum_timeout``. A member whose random sample of voters happens to lie in the

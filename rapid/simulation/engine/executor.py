@@ -82,7 +82,7 @@ class Executor:
             self._receive(process, message, sender)
 
     def _accept(self, process: Process, message: Message, sender: Process) -> None:
-        """Deliver a message to a process that may have ended, be paused or be slow."""
+        """Deliver a message to a process: later if it is paused or slow, and never if it has ended."""
         if not process.alive or process.paused:
             self._defer(process, self._accept, process, message, sender)
         elif self._machines is not None:
@@ -132,7 +132,7 @@ class Executor:
         self.carry_out(process)
 
     def _fail_to_send(self, process: Process, host: Host, number: int, refused: bool) -> None:
-        """Report to a process that a send to a host failed. ``number`` is that of the host's last process."""
+        """Report a failed send to the sending process. ``number`` identifies the target's last process."""
         if not process.alive or process.paused:
             self._defer(process, self._fail_to_send, process, host, number, refused)
         elif self._machines is not None:
@@ -228,7 +228,7 @@ class Executor:
     # -- output
 
     def carry_out(self, process: Process) -> None:
-        """Carry out the outputs of a node after an input, and schedule its next deadline."""
+        """Carry out a node's outputs, such as messages and events, and schedule its next deadline."""
         outputs = process.node.drain()
         if self._machines is None:
             self._perform(process, outputs)
@@ -236,7 +236,7 @@ class Executor:
             self._machines.carry_out(process, outputs, self._perform_late)
 
     def _perform_late(self, process: Process, outputs: list[Output]) -> None:
-        """Perform outputs whose CPU time has elapsed. Defer them during a pause; drop them after the end."""
+        """Perform outputs after their simulated CPU time: later if paused, never if the process ended."""
         if process.alive and process.paused:
             process.inbox.append((self._perform_late, (process, outputs)))
         elif process.alive:

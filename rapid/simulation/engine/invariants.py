@@ -27,7 +27,7 @@ Epoch = tuple[ClusterId, int]
 
 
 class Agreement:
-    """The proposals, votes and promises of one epoch, as their own senders made them."""
+    """The proposals, votes and promises of one epoch, recorded when their original senders made them."""
 
     __slots__ = ("cast", "configuration", "given", "promises", "proposed", "voters", "votes")
 
@@ -72,7 +72,8 @@ class Invariants:
         self._uninstalled: dict[Epoch, tuple[Configuration, Cut]] = {}
         """Parent and cut of each decided view that no member has installed yet."""
         self._early: dict[tuple[Process, Epoch], Callable[[], None]] = {}
-        """The checks that wait for the event of their view. A sole voter can decide twice in one step."""
+        """Decision checks postponed until their view is reported: a sole voter can decide twice at once.
+        """
         self._latest: dict[Process, Configuration] = {}
         """The last configuration of each process, in which it was a member or had a seat."""
         self._departed: set[tuple[ClusterId, NodeId]] = set()
@@ -301,7 +302,7 @@ class Invariants:
     def _check_seats(
         self, process: Process, parent: Configuration, cut: Cut, configuration: Configuration
     ) -> tuple[Member, ...]:
-        """Require that only failed voters with a state file have seats, and only up to three voters."""
+        """Check and return a configuration's seats: only failed durable voters, of at most three voters."""
         failed = [parent.member(removal.endpoint) for removal in cut.removed if not removal.left]
         entitled = {one.node_id for one in (*parent.seats, *failed) if one and one.votes and is_durable(one)}
         seats = configuration.seats
@@ -324,7 +325,7 @@ class Invariants:
         return AgreedValues(values.values())
 
     def _check_update(self, process: Process, parent: Configuration, member: Member) -> None:
-        """Require that the new metadata were requested by the member, after its previous update."""
+        """Check that the member requested this metadata, and did so after its previous update."""
         requests, name = self._updates.get(member.endpoint, []), (parent.cluster_id, member.endpoint)
         passed = self._updated.get(name, 0)
         while passed < len(requests) and requests[passed] != member.metadata:

@@ -83,7 +83,7 @@ class Launcher:
         self._executor.carry_out(process)
 
     def start_later(self, host: Host, delay: float, seeds: tuple[Endpoint, ...] | None = None) -> None:
-        """Start a process after ``delay`` seconds. ``seeds`` defaults to :meth:`_rejoin_seeds`."""
+        """Start a process after ``delay`` seconds, by default with the seeds of :meth:`_rejoin_seeds`."""
         self.pending += 1
         self._scheduler.after(delay, self._start_pending, host, seeds)
 

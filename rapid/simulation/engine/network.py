@@ -140,7 +140,10 @@ class Network:
         return found
 
     def is_stream(self, sender: Process, target: Host) -> bool:
-        """Return whether a message must go through :meth:`stream`. A stall outlasts the link's condition."""
+        """Return whether a message must use the TCP model, :meth:`stream`.
+
+        That is so on a TCP link, and while an earlier message is still stalled.
+        """
         if self._stalls and (sender, target) in self._stalls:
             return True
         link = None if self.plain else self.between(sender.host, target, self._scheduler.now)

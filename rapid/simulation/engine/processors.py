@@ -86,7 +86,7 @@ class Processors:
 
 
 Step = tuple[float, Callable[..., None], tuple[Any, ...]]
-"""Seconds of CPU, and the call that follows them."""
+"""One unit of work: its CPU seconds, and the handler and arguments to call afterwards."""
 
 
 class _Machine:
@@ -115,9 +115,9 @@ class _Load:
         self.connections: dict[Endpoint, float] = {}
         """The time of the last message to each connected peer."""
         self.new: set[Endpoint] = set()
-        """The peers that have not accepted its connection yet."""
+        """The peers that have not yet accepted this process's connection."""
         self.unaccepted = 0
-        """The new connections of peers among its inputs."""
+        """The number of new connections from peers that wait among this process's inputs."""
 
 
 class Machines:
@@ -136,7 +136,7 @@ class Machines:
     # -- work
 
     def receive(self, process: Process, sender: Process, handler: Callable[..., None], *args: object) -> bool:
-        """Call the handler of a message after the time that it takes. Return False if it is turned away."""
+        """Queue a message's handler, to run after its CPU cost. Return False at the connection limit."""
         seconds = self.processors.received + process.host.delay
         new = self._load(sender).new
         if new and process.host.endpoint in new:
@@ -155,7 +155,7 @@ class Machines:
         handler(*args)
 
     def fail(self, process: Process, peer: Endpoint, handler: Callable[..., None], *args: object) -> None:
-        """Close the connection to a peer, and call the handler of its failure after the time it takes."""
+        """Close the connection to a peer, and queue the failure's handler to run after its CPU cost."""
         load = self._load(process)
         load.connections.pop(peer, None)
         load.new.discard(peer)
@@ -172,7 +172,7 @@ class Machines:
     def carry_out(
         self, process: Process, outputs: list[Output], handler: Callable[[Process, list[Output]], None]
     ) -> None:
-        """Call ``handler(process, outputs)`` after the time that the outputs take.
+        """Call ``handler(process, outputs)`` once the outputs' CPU time has elapsed.
 
         The call is immediate if they cost nothing and no earlier outputs are pending.
         """
@@ -211,7 +211,7 @@ class Machines:
         self._scheduler.after(seconds, self._complete, load, handler, arguments)
 
     def _complete(self, load: _Load, handler: Callable[..., None], arguments: tuple[object, ...]) -> None:
-        """Complete a step. The process keeps the core for the outputs that follow, not for other input."""
+        """Finish a unit of work. The process keeps the core for pending outputs, but not for new input."""
         handler(*arguments)
         if not load.process.alive:
             load.inputs.clear()

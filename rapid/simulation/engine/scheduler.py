@@ -40,7 +40,7 @@ class Scheduler:
         self.at(self.now + delay, handler, *arguments)
 
     def step(self) -> None:
-        """Make the next call. There must be one."""
+        """Advance the clock to the next scheduled call, and make that call. There must be one."""
         moment, _, handler, arguments = heappop(self._calls)
         if moment > self.now:
             self.now = moment

@@ -29,12 +29,11 @@ class RandomWorld(ABC):
     """
 
     stream: str
-    """The name that seeds this class's random numbers. Keep it on a rename, so that seeds give the same
-    worlds."""
+    """The name that seeds this class's random numbers. Changing it changes the world of every seed."""
     shares: tuple[float, ...] = (0.0, 0.5, 1.0, 1.0)
     """The choices for the share of the processes that do exclusive work."""
     shrinks = 0.0
-    """The share of these worlds that lower the protocol's thresholds. The manual's bounds then lapse."""
+    """The fraction of these worlds that lower the protocol's size thresholds, voiding the manual's bounds."""
     world: World
 
     def __init__(self, seed: int, *, make_node: Callable[..., Node] = Node, canary: bool = False) -> None:
@@ -75,7 +74,7 @@ class RandomWorld(ABC):
         return Outcome(self.seed, world.trace.hash, world.events, stats, self.faults, problem, trace)
 
     def counted(self) -> Counter[str]:
-        """Return further counters of this kind of world."""
+        """Return the additional counters that this kind of world adds to its outcome."""
         return Counter()
 
     def begin_fault(self, fault: str) -> None:

@@ -53,7 +53,7 @@ class Stability:
 
 
 class EndNotifications:
-    """Raises :class:`InvariantViolation` when a member ends without a notification of its application."""
+    """Raises :class:`InvariantViolation` when a member ends and its application is not notified."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -116,7 +116,7 @@ def unsettled(world: World, *, one_cluster: bool = False) -> str | None:
 
 
 def _difference(process: Process, view: Configuration, here: list[Process]) -> str | None:
-    """Describe a live member with another view or other gossip than the process; None without one."""
+    """Describe a peer in ``here`` whose view or gossip differs from the process's, or return None."""
     for peer in here:
         theirs = peer.membership
         if theirs is None:
@@ -133,7 +133,7 @@ def _difference(process: Process, view: Configuration, here: list[Process]) -> s
 
 
 def _notification_problem(process: Process, view: Configuration, *, lost: bool) -> str | None:
-    """Describe how the last events of an application differ from the state of its process, or return None."""
+    """Describe how the application's last events contradict its process's state, or return None."""
     where = f"{process} is in v{view.version}"
     if process.evicted or process.configuration is None or process.configuration.digest != view.digest:
         return f"{where}, but its application was notified of another state"
@@ -145,9 +145,9 @@ def _notification_problem(process: Process, view: Configuration, *, lost: bool) 
 
 
 def _last_notification(process: Process) -> Event | None:
-    """Return the application's last event.
+    """Return the last event that the process's application received, or None.
 
-    After repeated restarts, that is the end of the previous process.
+    A restarted process without events yet gives the event that ended its predecessor.
     """
     if process.events or process.ordinal == 1:
         return process.events[-1][1] if process.events else None
@@ -155,7 +155,7 @@ def _last_notification(process: Process) -> Event | None:
 
 
 def _problem_without_view(world: World, outside: list[Process]) -> str | None:
-    """Describe a process without a view that could join one or whose application does not know, or None."""
+    """Describe a process that wrongly has no view, or whose application was not told so; else None."""
     for process in outside:
         known = process.configuration
         ways = {*process.seeds, *(known.endpoints if known is not None else ())} - {process.host.endpoint}

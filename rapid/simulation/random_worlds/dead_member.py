@@ -68,7 +68,7 @@ class DeadMember(RandomWorld):
         self.world.run(self.rng.uniform(0.0, 15.0))
 
     def stall(self) -> None:
-        """Have each application hold the GIL again and again, for up to a second."""
+        """Pause every member repeatedly for up to a second, as an application that holds the GIL would."""
         self._stalls, longest = True, self.rng.uniform(0.1, 1.0)
         for member in self.members:
             self.world.after(self.rng.random(), partial(self._hold, member, longest))
@@ -87,4 +87,7 @@ DEAD_MEMBER: dict[str, tuple[Callable[[DeadMember], None], float, float, float]]
     "death at packet loss": (DeadMember.lose_packets, 15.0, 30.0, 30.0),
     "death after an outage": (DeadMember.outage, 30.0, 45.0, 45.0),
 }
-"""Each background, with the seconds for which a member with each fault may stay (docs/limits.md)."""
+"""Each scenario's disturbance, and the seconds allowed to remove a killed, silent or deaf member.
+
+The bounds are those of docs/limits.md.
+"""

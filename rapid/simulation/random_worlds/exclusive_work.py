@@ -41,7 +41,7 @@ def owner_of(name: str, configuration: Configuration) -> Endpoint:
 
 
 class Application:
-    """The least that a user of leases must do: take what is free, and release what it has lost.
+    """A minimal user of leases: it starts the items that are free, and releases those that it has lost.
 
     It learns of views ``lag`` seconds late, and needs ``drain`` seconds to end work. ``begins`` is called
     with each item that it begins to work on.
@@ -82,7 +82,7 @@ class Application:
         return runs and self.process.clock(self._world.now) < until
 
     def work(self) -> list[tuple[Item, ClusterId]]:
-        """Return the items that it may be working on at this instant, each with its cluster."""
+        """Return the items that this application may be working on now, each with its cluster id."""
         return [(item, self._clusters[item]) for item in self._hands if self.works_on(item)]
 
     def start(self) -> None:
@@ -98,7 +98,7 @@ class Application:
             self._later(self._lag, lambda: self._handle(self._events.popleft()))
 
     def _later(self, delay: float, action: Callable[[], None]) -> None:
-        """Do something after a delay, but never while the process is suspended."""
+        """Call ``action`` after a delay, or after the process resumes if it is suspended then."""
 
         def act() -> None:
             if self.process.paused:
@@ -168,12 +168,12 @@ class Application:
 
 
 class ExclusiveWork:
-    """Has processes of a world work on items, and raises when two work on the same one at an instant.
+    """Runs an :class:`Application` on some processes, and raises if two work on one item simultaneously.
 
     Args:
-        share: The part of the processes that do so.
+        share: The fraction of the processes that run an application.
         lag: The most seconds that an application learns of views late.
-        drain: The most seconds that it takes to end work.
+        drain: The most seconds that an application takes to end its work.
     """
 
     def __init__(
@@ -205,7 +205,7 @@ class ExclusiveWork:
         return [process for process, cluster in workers if cluster == cluster_id]
 
     def neglected(self) -> str | None:
-        """Describe an item on which its owner does not work; None when there is none.
+        """Describe an item whose owner is not working on it, or return None.
 
         Of several clusters of one service, only one has to work.
         """

@@ -38,7 +38,7 @@ class Forcing(RandomWorld):
         self.seeds = seeds
         self.fault = rng.choice(list(FORCING))
         self.forced: dict[Process, None] = {}
-        """The members that were forced."""
+        """The processes at which a new cluster was forced."""
 
     def course(self) -> None:
         rng, world = self.rng, self.world
@@ -82,19 +82,22 @@ class Forcing(RandomWorld):
         return pinned
 
     def was_rejected(self) -> bool:
-        """Return whether an operator was refused, because restarted processes had formed a cluster before."""
+        """Return whether a request to force a new cluster was rejected.
+
+        That happens when restarted processes have already formed a cluster.
+        """
         events = [event for process in self.forced for _, event in process.events]
         return any(isinstance(event, ForceNewClusterRejected) for event in events)
 
     def was_forced_at(self, pinned: Endpoint) -> bool:
-        """Return whether the pinned member has its own successor, which it leaves for no other cluster."""
+        """Return whether a new cluster was forced at the pinned member, which then joins no other."""
         return any(process.host.endpoint == pinned for process in self.forced)
 
     def help_pinned(self, pinned: Endpoint) -> bool:
-        """Force a new cluster at the pinned member, if no successor of its own cluster exists.
+        """Force a new cluster at the pinned member if it is still without a quorum after a minute.
 
-        That happens when the operator was refused elsewhere. Return whether forcing was necessary; two
-        clusters then remain.
+        Do so only if forcing was rejected elsewhere. Return whether a cluster was forced; two clusters then
+        remain.
         """
         world = self.world
 

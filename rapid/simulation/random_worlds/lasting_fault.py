@@ -14,7 +14,7 @@ from rapid.simulation.world import World
 MOST_CHANGES = 21
 """The view changes that one member with a lasting fault may cause (docs/concepts.md)."""
 RETURN = 30.0
-"""The seconds that a return after the repair may take beyond ``rejoin_damping``."""
+"""The seconds beyond ``rejoin_damping`` that a repaired member may take to rejoin."""
 SECOND_REMOVAL = 60.0
 """The seconds that the removal of a crashed member may take while another one is faulty."""
 SEED_RECOVERS = 20.0
@@ -34,7 +34,7 @@ class LastingFault(RandomWorld):
     sizes: tuple[tuple[int, int], ...] = ((4, 1), (5, 1), (6, 1), (8, 1), (8, 3))
     """The choices for the number of all members, and of the faulty ones."""
     churns = 0.5
-    """The share of these worlds with that second failure and that replacement."""
+    """The fraction of these worlds in which a second member fails and the healthy ones are replaced."""
     fault: str | None = None
     """The name of the fault; by default it is drawn."""
 
@@ -108,7 +108,7 @@ class LastingFault(RandomWorld):
         return Flap(bad, good, self.world.now)
 
     def impair(self, link: Link, peers: list[Endpoint] | None = None) -> None:
-        """Give the faulty members this link to the others or to ``peers``, from them, or both."""
+        """Apply ``link`` between the faulty members and ``peers`` (default: all others), one way or both."""
         ends = self.rng.sample((self.faulty, peers or self.others), 2)
         self.world.link(ends[0], ends[1], link, both=self.rng.random() < 0.3)
 

@@ -82,7 +82,7 @@ class Merging(RandomWorld):
         self.on_found = None
         world.heal()
         self.settle(one_cluster=self.one_cluster, quiet=30.0)
-        # one that was evicted for its links waits for as long as its cluster has no quorum
+        # A member that was evicted for its bad links waits for as long as its cluster has no quorum.
         without = [
             process
             for process in members

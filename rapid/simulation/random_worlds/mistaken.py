@@ -77,7 +77,7 @@ class Mistaken(RandomWorld):
         return self.world.processes_of(member)[-1].node.joining_id is not None
 
     def went_over(self, member: Endpoint) -> bool:
-        """Return whether the forced cluster has let this member in."""
+        """Return whether this member has moved to the forced cluster."""
         view = self.world.view_of(member)
         return view is not None and view.cluster_id != self.own
 

@@ -115,7 +115,7 @@ class OneFaulty(RandomWorld):
             self.join_while_exhausted()
 
     def join_while_exhausted(self) -> None:
-        """Have a process join while the faulty member keeps its old connections, but gets no new one."""
+        """Start a joiner that cannot connect with the faulty member, and require that it is admitted."""
         world = self.world
         joiner = world.add(Endpoint("next", 7400), seeds=self.others[:3])
         view = world.view_of(self.others[0])
@@ -143,7 +143,7 @@ class OneFaulty(RandomWorld):
         return None
 
     def some(self) -> list[Endpoint]:
-        """Pick some other members, mostly two or three: any, or those that it observes on the most rings."""
+        """Pick a few healthy members: at random, or those that the faulty one observes on the most rings."""
         rng = self.rng
         count = rng.choice((2, 2, 2, 3, rng.randint(1, len(self.others))))
         others = rng.sample(self.others, len(self.others))

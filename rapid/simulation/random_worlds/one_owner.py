@@ -1,4 +1,4 @@
-"""Checks the promise of exclusive work as a user sees it: by item and true time, whatever the cluster ids.
+"""Checks that each item has one owner at a time, in true time and across all clusters.
 
 The check reads addresses, seeds, links and events, and none of the protocol's recovery state.
 """
@@ -19,7 +19,7 @@ from rapid.simulation.world import World
 HEALED_WITHIN = 10.0
 """Seconds after the end of a partition at which one owner must remain."""
 LOOKING = 20
-"""The number of members, from the start of a view, that the promise expects to look for another cluster."""
+"""The number of members, from the start of a view, that are expected to look for another cluster."""
 MET_AFTER = 3.0
 """The probe intervals for which a seed must connect two clusters before they count as having met."""
 SAMPLE_INTERVAL = 0.1
@@ -33,10 +33,10 @@ Pair = frozenset[ClusterId]
 class OneOwner:
     """Raises :class:`InvariantViolation` when an item has two workers, or a new owner has no newer token.
 
-    The only excuse is the one that the promise states: the workers are in two clusters, and these have been
-    hidden from each other within the last ``HEALED_WITHIN`` seconds. A forced cluster counts as hidden from
-    its predecessor at first. Clusters that have met are not hidden just because one process stops.
-    ``workers`` returns the present workers of all items.
+    The manual allows one exception: the workers are in two clusters that were hidden from each other within
+    the last ``HEALED_WITHIN`` seconds. A forced cluster counts as hidden from its predecessor at first.
+    Clusters that have met are not hidden just because one process stops. ``workers`` returns the current
+    workers of all items.
     """
 
     def __init__(self, world: World, workers: Callable[[], dict[Item, list[Worker]]]) -> None:
@@ -45,7 +45,7 @@ class OneOwner:
         self._clusters: set[ClusterId] = set()
         self._hidden_at: dict[Pair, float] = {}
         self._unseeded_at: dict[Pair, float] = {}
-        """When no seed last connected two clusters."""
+        """For each pair of clusters, the last time at which no seed connected them."""
         self._met: dict[Pair, set[Process]] = {}
         """The members of two clusters when a seed last connected them, for as long as they stay in touch."""
         self._last: dict[tuple[Item, ClusterId], tuple[Process, int]] = {}
@@ -129,9 +129,10 @@ class OneOwner:
 
 
 def _select_active(members: list[Process]) -> list[Process]:
-    """Return the members that must find or be found: those that can work, or all if the cluster stands still.
+    """Return a cluster's members that run and have a quorum, or all of its members if none does.
 
-    So neither a suspension nor a lost quorum hides a cluster, unless the rest of it works on out of reach.
+    These members decide whether two clusters can find each other. So neither a suspension nor a lost quorum
+    hides a cluster, unless the rest of it keeps working out of reach.
     """
     return [process for process in members if not (process.paused or process.quorum_lost)] or members
 

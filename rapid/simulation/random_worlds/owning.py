@@ -17,8 +17,8 @@ from rapid.simulation.world import ANY
 class Owning(RandomFaults):
     """A small cluster whose clocks drift, and whose members fail just when a view takes items from them.
 
-    A member that is cut off before is removed after its lease has ended anyway. So the faults begin within
-    moments of a join, a departure or an update.
+    A member that is cut off earlier is removed only after its lease has ended anyway. So the faults begin
+    within moments of a join, a departure or an update.
     """
 
     stream = "owning"

@@ -20,7 +20,7 @@ PLANNED_STOPS = {"stops at once": 0.0, "stops in quick succession": 2.0, "stops 
 
 
 class PlannedStops(RandomWorld):
-    """Members leave beside failures that mostly are not detected yet. The rest keep a quorum."""
+    """Members leave while others have failed, mostly undetected so far. The rest must keep a quorum."""
 
     stream = "plannedstops"
     shares = 0.0, 0.0, 0.5, 1.0
@@ -66,7 +66,7 @@ class PlannedStops(RandomWorld):
             world.violated("planned stop", f"{survivor} has no quorum; {world.summary()}")
 
     def _fail(self, member: Endpoint, silent: bool) -> None:
-        """Crash a member, if the failed voters stay fewer than half of those that have not asked to leave."""
+        """Crash a member, unless half or more of the voters that are not leaving would then have failed."""
         view = self.world.newest
         assert view is not None, "the cluster has formed"
         voters = {*view.voters} - self._stopped

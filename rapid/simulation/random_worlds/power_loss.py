@@ -15,7 +15,7 @@ from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.world import ANY, World
 
 ROUNDS = 6
-"""How often a supervisor starts processes, and an operator may force a cluster, before all must be back."""
+"""The most rounds of restarting processes, and perhaps forcing a cluster, before all must be back."""
 
 
 class PowerLoss(RandomWorld):
@@ -76,9 +76,9 @@ class PowerLoss(RandomWorld):
             self.has_lost_state = False
 
     def lose_power(self) -> bool:
-        """Some members, or all, end at once; return whether a voter has no state then.
+        """Crash some or all members simultaneously, and return whether a voter is left without state.
 
-        One that was leaving has none either, and it may have passed its vote to a member without a disk.
+        A voter that was leaving has no state either, and may have passed its vote to a member without a disk.
         """
         rng, world = self.rng, self.world
         if not (running := self.running()):
@@ -98,12 +98,15 @@ class PowerLoss(RandomWorld):
         )
 
     def votes(self, host: Host) -> bool:
-        """Whether a member is configured to vote, or has a vote in its last view."""
+        """Return whether a member is configured to vote, or has a vote in its last view."""
         view = self.world.view_of(host.endpoint)
         return bool(host.options.get("votes", True)) or (view is not None and view.votes(host.endpoint))
 
     def start_all(self) -> None:
-        """Start those that do not run, until all do: one may have been leaving until now."""
+        """Restart stopped processes until all are in a view with a quorum, forcing a cluster if needed.
+
+        This can take several rounds, because a process may still be leaving.
+        """
         world = self.world
         for _ in range(ROUNDS):
             self.start_some(1.0)
@@ -132,7 +135,7 @@ class PowerLoss(RandomWorld):
         return [view for process in self.world.live if (view := process.membership) is not None]
 
     def force(self) -> None:
-        """Force a new cluster where voters without their state are missed, at a member if possible."""
+        """Force a new cluster at a process whose view has no quorum, preferring a current member."""
         world = self.world
         known = {process: view for process in world.live if (view := process.node.configuration) is not None}
         stuck = [process for process, view in known.items() if not world.has_quorum(view)]
@@ -152,7 +155,7 @@ class PowerLoss(RandomWorld):
                 world.run(pause)
 
     def unreported_cluster(self) -> str | None:
-        """Describe one of several clusters that no application was notified of; None without one."""
+        """If there are several clusters, describe one that no application was notified of; else None."""
         live = self.world.live
         clusters = {str(process.membership.cluster_id) for process in live if process.membership is not None}
         events = (event for process in live for _, event in process.events)
@@ -169,6 +172,6 @@ CHANGES: dict[str, Callable[[PowerLoss, Endpoint], None]] = {
     "a member is cut off before": lambda w, member: w.world.isolate([member]),
     "a member leaves before": lambda w, member: w.world.leave(member),
 }
-"""What may be under way when the power is lost, by name."""
+"""The changes that may be in progress when the power is lost, by name."""
 POWER_LOSS = ("power loss", "lost disk", "forced after lost disks")
 """The faults of these worlds."""

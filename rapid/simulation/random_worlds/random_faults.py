@@ -175,7 +175,7 @@ class RandomFaults(RandomWorld):
             self._replace(self.world.processes_of(endpoint)[-1])
 
     def _replace(self, evicted: Process) -> None:
-        """Restart an evicted process once no view has it: others may need it to learn the decision."""
+        """Restart an evicted process once no view lists it. Until then, others may need its decision."""
         if not evicted.alive:
             return
         endpoint, node_id = evicted.host.endpoint, evicted.node_id
@@ -209,12 +209,12 @@ class RandomFaults(RandomWorld):
                 self.world.after(0.0, lambda: strike(sender))
 
     def sample_running(self, part: float = 0.5) -> list[Endpoint]:
-        """Pick some of the members, running or not, but never all."""
+        """Pick up to the fraction ``part`` of the members, running or not, but never all."""
         most = max(1, int(len(self.members) * part))
         return self.rng.sample(self.members, min(len(self.members) - 1, self.rng.randint(1, most)))
 
     def running(self, part: float = 0.5) -> list[Endpoint]:
-        """Pick some of the running members."""
+        """Pick each running member with the probability ``part``."""
         hosts = [host for host in self.world.hosts if host.process is not None]
         return [host.endpoint for host in hosts if self.rng.random() < part]
 
@@ -301,7 +301,7 @@ class RandomFaults(RandomWorld):
         self.world.start(address)
 
     def strike_on_step(self, strike: Callable[[Endpoint], None]) -> None:
-        """Apply a fault when a member next takes a random step of the consensus, caused by a crash."""
+        """Crash some members, and call ``strike`` on the next sender of a randomly chosen consensus step."""
         self.armed_fault = (self.rng.choice(list(STEPS)), strike)
         if victims := self.victims():
             self.world.crash(victims)

@@ -84,7 +84,7 @@ class Reseeding(RandomWorld):
         return max(0, len(self.members) - len(self.seeds) - 1)
 
     def end(self, members: list[Endpoint]) -> None:
-        """Have these members leave one by one, or kill them at once."""
+        """Stop these members: either they leave one by one, or they all crash simultaneously."""
         world = self.world
         if self.rng.random() < 0.5:
             world.crash(members)

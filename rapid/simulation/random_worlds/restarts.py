@@ -79,7 +79,7 @@ class Restarts(RandomWorld):
         self.world.isolate(self.isolated)
 
     def wait_for_removal(self, gone: list[Endpoint]) -> None:
-        """Wait until the other members have removed these."""
+        """Wait until the other members have removed the members in ``gone``."""
         world = self.world
         others = [member for member in self.members if member not in gone]
 
@@ -91,7 +91,7 @@ class Restarts(RandomWorld):
             world.violated("liveness", f"some members were not removed: {world.summary()}")
 
     def start(self, member: Endpoint) -> None:
-        """Start a process where the earlier one has ended, or is about to leave."""
+        """Wait for the process at this address to end, and start a new one."""
         self.world.run_until(lambda: not self.world.processes_of(member)[-1].alive, RECOVERY_TIMEOUT)
         self.world.start(member)
 

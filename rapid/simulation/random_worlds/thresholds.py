@@ -1,4 +1,6 @@
-"""The sizes at which the protocol changes its behaviour. Lower ones give small worlds the large paths.
+"""The cluster sizes at which the protocol changes its behaviour.
+
+Lowering them lets small worlds exercise the code for large clusters.
 
 They are constants, not settings, so a world replaces them in their modules while it runs.
 """
@@ -34,7 +36,7 @@ class Threshold(NamedTuple):
     modules: tuple[ModuleType, ...]
     """The module that defines the constant, and those that import it."""
     lowest: int
-    """A world draws a value from this one to twice as much."""
+    """The lowest replacement value. A world draws one between this and twice as much."""
 
 
 THRESHOLDS = (
@@ -65,7 +67,7 @@ THRESHOLDS = (
     Threshold("SLOW_START", (slow_start,), 2),
     Threshold("STEP", (steps,), 10),
 )
-"""In the order of their usual values. ``Settings.full_mesh_limit`` is one more."""
+"""The thresholds, ordered by their usual values. ``Settings.full_mesh_limit`` is lowered separately."""
 
 
 @contextmanager

@@ -23,7 +23,7 @@ class UpdateGoal(NamedTuple):
 
 
 class Voting(RandomFaults):
-    """A cluster of 1 to 7 voters and a fleet without a vote, with the faults of :class:`RandomFaults`.
+    """A cluster of 1 to 7 voters and a *fleet* of non-voters, with the faults of :class:`RandomFaults`.
 
     A cluster that keeps a majority of its voters must recover, however much of its fleet is gone. Each member
     then has the metadata and the vote that its application has asked for last.
@@ -59,8 +59,8 @@ class Voting(RandomFaults):
     def spare(self) -> list[Endpoint]:
         """Return running members in random order that can all fail while every view can still change.
 
-        That takes a majority of its voters. A single voter also needs two observers of each member that has
-        failed.
+        A view needs a majority of its voters to change. With a single voter, it also needs two running
+        observers of each failed member.
         """
         live = self.world.live
         running = {

@@ -17,7 +17,7 @@ NAMES = ("a", "b", "c")
 
 
 class Writing(RandomWorld):
-    """Adds writers to another kind of world: several members race for a few names around each fault.
+    """A mixin for random worlds: around each fault, several members race to write a few agreed values.
 
     The invariants check every decided write. At the end, each write of a member with a quorum must have been
     stored or have lost to another one.
@@ -80,15 +80,15 @@ class Writing(RandomWorld):
 
 
 class WritingFleet(Writing, Voting):
-    """Writers with and without a vote, under the faults of :class:`Voting`."""
+    """A world that writes agreed values from voters and non-voters, under the faults of :class:`Voting`."""
 
 
 class WritingPowerLoss(Writing, PowerLoss):
-    """Writers that restart from their state files."""
+    """A world that writes agreed values while members restart from their state files."""
 
 
 class WritingForcing(Writing, Forcing):
-    """Writers whose cluster is replaced by force."""
+    """A world that writes agreed values while an operator forces a new cluster."""
 
 
 WRITING = ("write of an agreed value",)

@@ -116,7 +116,7 @@ class ConflictStudy:
         return list(product(self.h, self.l))
 
     def parts(self) -> list[Part]:
-        """Return the parts, the most expensive first, so that parallel processes finish together."""
+        """Return the study's independent runs, the most expensive first, to balance parallel processes."""
         return [
             Part(failed, number)
             for failed in sorted(self.failed, reverse=True)
@@ -192,7 +192,7 @@ class Scene:
         }
 
     def heard(self, alerts: list[Alert]) -> list[Heard]:
-        """Return the alerts as a member receives them in this order."""
+        """Annotate alerts, in the given order, with their subjects' reported and inferable ring counts."""
         counts: dict[Endpoint, int] = dict.fromkeys(self._observers, 0)
         found = []
         for alert in alerts:

@@ -83,7 +83,7 @@ class Meter:
 
 
 class _MeteredNode(Node):
-    """A node that reports what it receives, sends and replies to a meter."""
+    """A node that reports every message that it sends or receives to a :class:`Meter`."""
 
     def __init__(self, meter: Meter, *parts: Any, **options: Any) -> None:
         super().__init__(*parts, **options)

@@ -14,7 +14,7 @@ from rapid.simulation.world import World
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """A cluster of ``nodes`` members. Times are virtual seconds, or None without agreement in 30 s."""
+    """The measured results for one cluster. Times are virtual seconds, or None without agreement in 30 s."""
 
     nodes: int
     voters: int
@@ -30,7 +30,7 @@ class Load:
 
 
 class Part(NamedTuple):
-    """One kind of cluster. Parts can run in separate processes."""
+    """The size and number of voters of one cluster to measure. Parts can run in separate processes."""
 
     nodes: int
     voters: int
@@ -68,11 +68,11 @@ class LoadStudy:
                 )
 
     def parts(self) -> list[Part]:
-        """Return the parts, the most expensive first, so that parallel processes finish together."""
+        """Return the clusters to measure, the most expensive first, to balance parallel processes."""
         return [Part(nodes, voters) for nodes in sorted(self.nodes)[::-1] for voters in self.voters]
 
     def measure(self, part: Part) -> Load:
-        """Time the bootstrap of one cluster and a crash in a second.
+        """Measure the bootstrap of one cluster, and the removal of crashed members from another.
 
         With few voters, only non-voters crash.
         """

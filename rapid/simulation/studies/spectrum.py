@@ -18,7 +18,7 @@ PAPER_BOUND = 0.45
 
 @dataclass(frozen=True, slots=True)
 class Spectrum:
-    """lambda/2K of the observer graphs of ``clusters`` clusters of one size."""
+    """The expansion (lambda/2K) of the observer graphs of ``clusters`` random clusters of one size."""
 
     nodes: int
     clusters: int
@@ -30,7 +30,7 @@ class Spectrum:
 
 
 class Part(NamedTuple):
-    """One cluster. Parts can run in separate processes."""
+    """One random cluster to measure, by size and number. Parts can run in separate processes."""
 
     nodes: int
     cluster: int
@@ -60,11 +60,11 @@ class SpectrumStudy:
             raise ScenarioError("clusters", f"must be at least 1, got {self.clusters}")
 
     def parts(self) -> list[Part]:
-        """Return the parts, the most expensive first, so that parallel processes finish together."""
+        """Return the clusters to measure, the most expensive first, to balance parallel processes."""
         return [Part(nodes, number) for nodes in sorted(self.nodes)[::-1] for number in range(self.clusters)]
 
     def measure(self, part: Part) -> tuple[int, float]:
-        """Return the size and lambda/2K. Raises :class:`RapidError` without networkx or scipy."""
+        """Return one cluster's size and lambda/2K. Raises :class:`RapidError` without networkx or scipy."""
         rng = Random(f"{self.seed}/{part.nodes}/{part.cluster}")
         return part.nodes, expansion(sampled(part.nodes, self.k, rng), 1).lambda_over_2k
 
