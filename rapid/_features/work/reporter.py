@@ -166,7 +166,7 @@ class Reporter:
 
     def state_lost(self, item: object, reason: str) -> None:
         self._services.count("handoffs_failed")
-        # all items of a block usually share the reason, as when its last member stops
+        # all items of a context usually share the reason, as when its last member stops
         if self._is_first(reason):
             log.report(WARNING, "state was not handed off", block=self._name, item=str(item), reason=reason)
 

@@ -50,7 +50,7 @@ class Recorder:
     async def receive(self) -> Message:
         if self._unread:
             return self._unread.pop()
-        # Otherwise return without awaiting, since is_disconnected() cancels any wait.
+        # Once the client is gone, return without awaiting, because is_disconnected() cancels any wait.
         if not self._gone.is_set():
             self._watch()
             await self._gone.wait()

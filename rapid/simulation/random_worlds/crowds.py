@@ -15,8 +15,8 @@ from rapid.simulation.world import World
 class Crowds(RandomWorld):
     """A crowd joins through a few seeds, which are members already or start with it.
 
-    Some joiners fail just when they report their joiners or pass the view on. Later, some members crash,
-    perhaps while a second crowd joins. Every process that is left has to be in the one cluster.
+    Some joiners fail just when they report the joiners that they sponsor, or pass the view on. Later, some
+    members crash, perhaps while a second crowd joins. All remaining processes must end up in one cluster.
     """
 
     stream = "crowds"
