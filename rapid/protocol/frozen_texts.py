@@ -27,6 +27,7 @@ _PATTERNS = {
     Cause.HESITATION: HESITATES,
     Cause.UNANSWERED: REASONS[AlertReason.SILENT],
     Cause.UNHEALTHY: REASONS[AlertReason.UNHEALTHY],
+    Cause.EXHAUSTED: REASONS[AlertReason.EXHAUSTED],
     # in the reason of a status report
     Cause.PROBATION: "its links must work",
     Cause.STARVED: "it got no lease while other members did",

@@ -19,6 +19,7 @@ class Cause(Enum):
     HESITATION = auto()  # a seed founds no cluster, because it has recently heard of one
     UNANSWERED = auto()  # the joiner has not answered an observer's probes
     UNHEALTHY = auto()  # the joiner fails an observer's health check
+    EXHAUSTED = auto()  # an observer cannot open a connection to the joiner
     PROBATION = auto()
     STARVED = auto()  # the member was evicted because it got no lease
     GATHERING = auto()  # a new cluster waits for its seeds

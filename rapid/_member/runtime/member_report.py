@@ -132,6 +132,7 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
             for one in reversed(feed.journal.removals)
             if now - one.at < RECENT and (one.removal.left or _was_planned(check, one))
         ],
+        "reached_joiners": _as_texts(check.node.reached_joiners[:ROWS]),
         "refused_joiners": [
             {
                 "endpoint": str(joiner),

@@ -294,6 +294,20 @@ async def test_joiner_refused_and_wrong_address(network, mistake):
     await heals(network, finding, joiner)
 
 
+@virtual
+async def test_joiner_refused_by_one_observer_names_the_others(network):
+    service = await Service(network, 3).start(None)
+    seed, other, blocked = service.addresses
+    joiner = network.address()
+    with network.firewall(blocked, joiner):
+        keep_joining(network, joiner, seeds=[seed])
+        finding = await find(network, "joiner_refused", seed)
+    refusing, reaching = finding.text.split("reached by")
+    assert (blocked in refusing, blocked in reaching) == (True, False)
+    assert seed in reaching or other in reaching
+    await heals(network, finding, joiner)
+
+
 @pytest.mark.each_value
 @with_and_without_state
 @pytest.mark.parametrize("code", ["hung", "stuck_lock"])

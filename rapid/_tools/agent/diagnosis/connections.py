@@ -187,13 +187,20 @@ def find_refused_joiners(facts: Facts) -> Iterator[Finding]:
         source = next((refusal["source"] for _, refusal in rows if refusal["source"]), None)
         by, age = list_some(sorted({member for member, _ in rows}, key=natural)), format_span(last["age"])
         text = f"The joiner {joiner} was refused by {by}, last {age} ago: {last['reason']}."
+        causes = decode(last["reason"]).causes
+        if reached := [report for report in facts.reports if joiner in report["reached_joiners"]]:
+            text += f" It was reached by {name_some(reached)}."
         if last["observer"] is None:
             remedy = (
                 "Give the joiner the same setting as the cluster, or other seeds if it belongs to another"
                 " service."
             )
-        elif Cause.UNHEALTHY in decode(last["reason"]).causes:
+        elif Cause.UNHEALTHY in causes:
             remedy = "Find out why it fails the application's health check."
+        elif Cause.EXHAUSTED in causes:
+            remedy = f"Restart {by}, or raise its limit of open files."
+        elif reached:
+            remedy = f"Check the firewall and the MTU from {by} to it."
         elif source is not None and source != joiner.rpartition(":")[0].strip("[]"):
             text += f" It connects from {source}, but advertises {joiner}."
             remedy = (
