@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from rapid import ViewChange, blocking, discovery
+from tests.real.neighbours.catalogue import ENVIRONMENTS
 from tests.repo.docs.blocks import ROOT, python
 from tests.support.waiting import WITHIN, wait_until
 
@@ -35,7 +36,9 @@ def serve(start, tmp_path):
     def serve(ini):
         (tmp_path / "wsgi.py").write_text(RECIPE.replace("/run/shop", str(tmp_path / "shop")) + SITE)
         (tmp_path / "uwsgi.ini").write_text(ini)
-        return start("pyuwsgi --ini uwsgi.ini --http-socket socket")
+        # at a reload, the wheel of uWSGI would run the interpreter outside its environment
+        interpreter = ENVIRONMENTS / "hosts/bin/python"
+        return start(f"pyuwsgi --ini uwsgi.ini --http-socket socket --binary-path {interpreter}")
 
     return serve
 
