@@ -187,9 +187,9 @@ class Instance:
         return fast_quorum(self.n) if rank == FAST else classic_quorum(self.n)
 
     def _count_once(self, counted: Mapping[Key, int], key: Key, voters: int) -> int:
-        """Return the voters that are new at this rank.
+        """Return the bitmap of those ``voters`` that have not yet been counted in this round.
 
-        A voter that already chose differently is a conflict.
+        A voter that has already made a different choice is left out, and counted in ``conflicts``.
         """
         elsewhere = 0
         for other, bits in counted.items():
@@ -240,8 +240,7 @@ class Instance:
 
 
 def pick_value(n: int, promises: Mapping[LastVote, int]) -> CutDigest | None:
-    """Return the value that a coordinator must pick, or None when it is free to choose (Fast Paxos, phase
-    2a).
+    """Return the value that a coordinator must pick, or None if it is free (Fast Paxos, phase 2a).
 
     Among the votes at the highest rank it is the only value, or the one with at least |Q| - F votes, because
     only that one may have been chosen. Otherwise any value is safe, and the one with most votes is likeliest

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 def tolerance(n: int) -> int:
-    """F, the number of failed members that a fast round of ``n`` members tolerates."""
+    """Return F, the number of failed voters that a fast round of ``n`` voters tolerates."""
     return (n - 1) // 4
 
 

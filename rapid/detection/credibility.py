@@ -28,7 +28,7 @@ class Credibility:
         """The members that some voter has reported as UNREACHABLE in this epoch."""
 
     def on_reported(self, reports: SubjectReports, status: Status) -> None:
-        """Take account of a new alert about a member."""
+        """Update the number of rings on which a member is reported, after a new alert about it."""
         member = reports.subject.endpoint
         self._reported[member] = (reports.down & ~reports.leaving).bit_count()
         if status is UNREACHABLE:

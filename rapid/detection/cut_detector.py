@@ -8,9 +8,11 @@ receive the alerts in different orders still propose the same cut, nearly always
 The paper has two ways to end the wait. An observer that is itself reported counts as reporting its unstable
 subjects (``CutDetector._infer``), and after a timeout the other observers echo a report (``Reinforcement``).
 
-Our additions are in other files: which reports to believe (``credibility.py``), what becomes of a subject
-that stays unstable (``verdicts.py``), changes that need not wait (``routine_changes.py``), the withdrawal of
-a report (``subject_reports.py``), and the memory budget for joiners (``tally.py``).
+Each of our additions has its rule in another file: which reports to believe (``credibility.py``), what
+becomes of a subject that stays unstable (``verdicts.py``), changes that need not wait
+(``routine_changes.py``), the withdrawal of a report (``subject_reports.py``), and the memory budget for
+joiners (``tally.py``). But they apply inside the paper's algorithm, and change both which subjects are stable
+and when a cut must wait. The word "addition" marks each of those places, with its scenario.
 """
 
 from __future__ import annotations
@@ -69,13 +71,14 @@ class CutDetector(Tally):
         self._verdicts = Verdicts(self.credibility)
         self.routine: RoutineChanges = RoutineChanges(configuration.size)
 
-    # -- the paper's algorithm
+    # -- the paper's algorithm, with our additions marked
 
     def add(self, alert: Alert) -> Alert | None:
         """Record a valid alert, and return the part of it that was new, or None."""
         status, process = alert.status, process_of(alert)
         if (reports := self._subjects.get(process)) is None:
             reports = self._add_subject(process, alert)
+            # addition: a routine view must not reset the verdict on a subject that stays unstable
             self._verdicts.restore(process, reports)
         if not (new := reports.new_rings(alert)):
             return None
@@ -83,6 +86,7 @@ class CutDetector(Tally):
         self.routine.on_reported(process, status)
         if reports.removes:
             self.credibility.on_reported(reports, status)
+        # addition: a sole voter that reaches nobody has no second reporter, so its word now suffices
         if status is UNREACHABLE and self.credibility.is_voter_alone:
             for known, others in self._subjects.items():
                 self._classify(known, others)
@@ -91,14 +95,17 @@ class CutDetector(Tally):
         return Alert(alert.observer, reports.subject, status, new, alert.reason, alert.revision)
 
     def _classify(self, process: Process, reports: SubjectReports) -> None:
-        """Classify a subject again, and move it to the matching sets."""
+        """Classify a subject after its reports or verdict have changed, and move it to the right sets."""
         past_low = self._suspects if reports.removes else self._candidates
+        # addition: in a mass failure, a majority of the voters stands in for the subject's dead observers
         if reports.rings.bit_count() >= self._l or self.credibility.is_unreachable(reports):
             past_low[process] = None
         else:
             past_low.pop(process, None)
             reports.inferred = 0
         by_count = classify(reports.covered.bit_count(), self._h, self._l)
+        # addition: an update or a small cluster's leave need not wait for the report of a dead observer; and
+        # a verdict or a single reporter overrides the count, so that one bad link neither blocks nor removes
         stability = STABLE if self.routine.passes(process) else self._verdicts.amend(by_count, reports)
         if stability is STABLE:
             self._unstable.pop(process, None)
@@ -145,18 +152,22 @@ class CutDetector(Tally):
             self._infer()
         ready, routine = self._stable, self.routine
         if self._is_blocked():
+            # addition: updates and writes go ahead alone, or one flapping member would delay every schedule
             if not routine.is_hurried:
                 return False
             ready = routine.requested
         if not (ready or routine.writes):
             return False
+        # addition: a cut that would remove too many voters, as after a partition, becomes an epoch reset
         self._builder.begin([self._subjects[process] for process in ready], routine.writes, self.reported)
         return True
 
     def _is_blocked(self) -> bool:
         """Return whether an unstable subject blocks the proposal.
 
-        A subject does not block if its only reporter is about to be removed.
+        In the paper, every unstable subject does. Our addition: a subject does not block if its only reporter
+        is about to be removed. In a small cluster, a member that receives nothing reports healthy subjects on
+        L rings, and would otherwise delay its own removal.
         """
         single: set[Endpoint] = set()
         for process in self._unstable:
@@ -173,9 +184,10 @@ class CutDetector(Tally):
     def _infer(self) -> None:
         """Add implicit alerts: an edge counts as reported when both of its ends are past the low watermark.
 
-        Both members must have actionable reports. When a single observer reports a member, or observers that
-        are reported on as many rings, their own links are probably at fault. Then nothing is inferred about
-        that member, nor from it. The result depends only on the present reports, not on their order.
+        Our addition: both members must have actionable reports. When a single observer reports a member, or
+        observers that are reported on as many rings, their own links are probably at fault. Then nothing is
+        inferred about that member, nor from it. The result depends only on the present reports, not on their
+        order.
         """
         subjects = self._subjects
         gone = {process[0] for process in self._suspects if self.credibility.is_actionable(subjects[process])}
@@ -290,7 +302,7 @@ class CutDetector(Tally):
         self._changed = True
 
     def hurry(self) -> None:
-        """Let the routine changes pass the unstable subjects, and take each on a single report."""
+        """Let updates and leaves count as stable on a single report, and bypass the unstable subjects."""
         self.routine.is_hurried = self._changed = True
         for process in self.routine.requested:
             self._classify(process, self._subjects[process])

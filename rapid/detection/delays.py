@@ -61,7 +61,7 @@ MAX_PATIENCE = 12
 
 
 class Delays:
-    """One member's account of delay. All times are in seconds.
+    """Measures one member's delays, and derives its timeouts and pauses. All times are in seconds.
 
     The lag is at most ``probe_timeout``, so that one long suspension does not count as lasting overload.
     """
@@ -89,7 +89,7 @@ class Delays:
     # -- measurements
 
     def watch(self, size: int, kept: Collection[Endpoint], new: Collection[Endpoint]) -> None:
-        """Measure these subjects in a view of ``size`` members. Only those ``kept`` have a history."""
+        """Set the subjects to measure in a view of ``size`` members. The ``kept`` ones keep their history."""
         self._size = size
         self._late = {subject: self._late[subject] for subject in kept} | dict.fromkeys(new, 0.0)
         self.links.watch(kept, new)
@@ -132,7 +132,7 @@ class Delays:
         return self._limit + TIMEOUT_PER_LAG * min(self._lateness, self._limit) if self._lateness else 0.0
 
     def count_failures(self, edge: Edge, now: float, *, refused: bool) -> int:
-        """Return for how many probes a failed one stands, because lag has kept this member from sending them.
+        """Return how many failures to count for one failed probe, since lag has delayed the next probes.
 
         The first failure in a row stands only for itself, since lag explains the time that it has taken.
         """
@@ -186,9 +186,10 @@ class Delays:
         return PAUSE_PER_LAG * self.lag(now)
 
     def patience(self, now: float) -> float:
-        """Return the factor by which a large cluster prolongs each timeout that leads to more messages.
+        """Return the factor by which a lagging member of a large cluster prolongs its fallback timeouts.
 
-        Such a timeout assumes that a message was lost. If it only waits in a queue, more messages delay it.
+        Such a timeout assumes that a message was lost, and sends more. If the message only waits in a queue,
+        more messages delay it. The factor is 1 without lag, and in a small cluster.
         """
         return 1 + (MAX_PATIENCE - 1) * self._expected_lag(now) / self._limit if self._is_large else 1.0
 
@@ -225,14 +226,14 @@ class Delays:
 
     @property
     def _slow_minority(self) -> int:
-        """How many late subjects show no lag. Among few members, a minority can be most of the subjects."""
+        """How many late subjects to ignore. Among few members, a slow minority can be most subjects."""
         return self.links.minority if self._size < self._settings.k else 0
 
     def _recent_lag(self, now: float) -> float:
         return self._fade(self._worst, now - self._worst_at, HALF_LIFE)
 
     def _probe_lag(self, now: float) -> float:
-        """Return the lag for probes, for which the lateness of answers lasts until the next answers."""
+        """Return the lag that prolongs probes: the recent lag, or the lateness of most subjects if larger."""
         return max(self._recent_lag(now), min(self._lateness, self._limit))
 
     def _expected_lag(self, now: float) -> float:

@@ -108,6 +108,6 @@ class Edge:
         return True
 
     def record(self, answered: bool, now: float, interval: float) -> None:
-        """Record an outcome, at the time of the edge's own clock; see :class:`FailureDetector`."""
+        """Pass a probe's outcome to the failure detector, on a clock that advances one interval per probe."""
         self.failure_detector.record(answered, self.outcomes * interval + min(now - self.sent_at, interval))
         self.outcomes += 1

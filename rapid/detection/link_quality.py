@@ -65,7 +65,7 @@ class _History:
         self.silent_since = inf
         """When the first probe was sent that was missed after the last answer, however late that was."""
         self.failing_since = inf
-        """The same, but an answer that comes after the probe's timeout does not count."""
+        """Like ``silent_since``, but an answer that comes after the probe's timeout does not reset it."""
         self.streak = self.refusals = 0
         self.slow_streak = 0
         """The consecutive probes without a timely answer, while late answers kept arriving."""
@@ -79,7 +79,7 @@ class _History:
 
     @property
     def trouble(self) -> int:
-        """The late answers, and twice the misses."""
+        """The subject's score for recent problems: one for each late answer, and two for each miss."""
         return self.late.bit_count() + 2 * self.missed.bit_count()
 
     @property
@@ -161,7 +161,7 @@ class LinkQuality:
         history.silent_since, history.refusals, history.heard_at = inf, 0, now
 
     def end_outage(self, began: float, now: float) -> None:
-        """Give the connections time to recover from an outage, unless its end is known already."""
+        """Start the grace period after an outage that ``began`` at this time, unless it has one already."""
         if began > self._outage_began:
             # the connections may have stalled before a probe noticed it, and the next probe may be far off
             recovery = min(now - began + MISSES * self._interval, self._window)
@@ -178,7 +178,7 @@ class LinkQuality:
         return [subject for subject, one in heard if one.heard_at >= since and one.silent_since == inf]
 
     def distrust(self, subject: Endpoint) -> None:
-        """Count a subject's answers anew, because this member has just reported it."""
+        """Reset a subject's run of answers after this member has reported it, so it must recover anew."""
         if (history := self._histories.get(subject)) is not None:
             history.streak, history.is_unhealthy = 0, False
 
@@ -190,7 +190,8 @@ class LinkQuality:
     def excuses(self, subject: Endpoint, now: float, reported_at: float | None = None) -> bool:
         """Return whether the network explains the probes that a subject has missed.
 
-        These are this member's probes, or those of other observers if they reported it at ``reported_at``.
+        With ``reported_at``, judge the misses behind other observers' reports of that time instead of this
+        member's own.
         """
         if self.may_be_stalled(subject, now):
             return True
@@ -251,7 +252,7 @@ class LinkQuality:
         return min((history.silent_since, now, *history.missed_at))
 
     def _find_ordinary(self, besides: Endpoint | None) -> list[_History]:
-        """Return the other subjects, without a faulty group such as a slow zone."""
+        """Return the histories of all subjects but ``besides``, without a faulty group like a slow zone."""
         others = [history for subject, history in self._histories.items() if subject != besides]
         others.sort(key=lambda other: other.trouble)
         for rest in range(1, len(others)):
@@ -260,7 +261,7 @@ class LinkQuality:
         return others
 
     def _lasts(self, histories: Collection[_History], since: float, now: float) -> bool:
-        """Return whether one of these subjects has answered late since then, and within the window.
+        """Return whether the noise continues: one of these subjects has answered late after ``since``.
 
         A few subjects may all be punctual by chance, so it takes ``PROOF`` answers to end their noise.
         """
@@ -275,7 +276,7 @@ def _is_calm(troubles: Collection[int], subjects: int) -> bool:
 
 
 def _is_faulty_group(by_trouble: list[_History], rest: int) -> bool:
-    """Return whether the subjects after the first ``rest`` have ``WORSE`` times the trouble of those.
+    """Return whether the subjects from index ``rest`` on have ``WORSE`` times the trouble of the others.
 
     Packet loss often spares a few subjects by chance, so the smaller the rest is, the more trouble the group
     needs, unless most of it is slow.

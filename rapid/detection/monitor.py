@@ -1,4 +1,17 @@
-"""Probes this member's subjects, and finds those that are faulty (paper section 4.1)."""
+"""Probes this member's subjects, and finds those that are faulty (paper section 4.1).
+
+A host that loses power closes no connection, and a hung process keeps its connections open, so failures must
+be found by asking. gRPC's keepalive cannot do that, because gRPC answers pings even while the Python
+interpreter hangs. One-way heartbeats would need less traffic, but an observer needs round trips to judge its
+network. Heartbeats would also be slower to detect a member that can send but not receive.
+
+So each observer sends its own probes, and resends an unanswered one after half the timeout. Without that
+retry, 1 % packet loss would cause false alerts within hours. If an answer carries a different node id,
+another process has taken the address, which proves that the subject is gone.
+
+When a connection is refused, the observer probes that subject more often. It does not ask the subject's other
+observers to speed up too, because members that failed together could then be removed in separate views.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +47,14 @@ class CheckSubject(NamedTuple):
 
 
 class Missed(NamedTuple):
-    """The subject of this edge has just fallen silent: it has missed the probe of this time."""
+    """The subject of this edge has just fallen silent, by missing the probe sent at ``sent_at``."""
 
     edge: Edge
     sent_at: float
 
 
 class Faulty(NamedTuple):
-    """The failure detector finds this edge faulty, now or still, and it is worse than the other edges."""
+    """Report this edge's subject: its probes fail, and neither lag nor a bad network explains that."""
 
     edge: Edge
     is_alone: bool = False
@@ -147,7 +160,7 @@ class Monitor:
         self._restart_grace_until = now + self._settings.quorum_timeout
 
     def forget_outcomes(self) -> None:
-        """Judge all subjects anew. Their backoff continues, since overload may have caused the verdicts."""
+        """Reset every subject's probe history. The backoff stays, since the subjects may be overloaded."""
         for endpoint, old in self.edges.items():
             edge = self.edges[endpoint] = Edge(old.subject, old.rings, self._make_failure_detector(), old.at)
             edge.repeats = old.repeats
@@ -157,7 +170,7 @@ class Monitor:
         self._rebuild_heap()
 
     def resumed(self, endpoint: Endpoint, now: float) -> bool:
-        """Judge a subject anew, because a new process has its state file. Return whether it is a subject."""
+        """Reset the history of a subject that has restarted from its state file; return whether it did."""
         old = self.edges.get(endpoint)
         if old is None or old.replaced or not may_resume(old.subject):
             return False
@@ -173,16 +186,16 @@ class Monitor:
         self._delays.watch(0, (), ())
 
     def faulty(self, now: float) -> Sequence[Step]:
-        """A step for each edge that is faulty now."""
+        """Return a ``Faulty`` step for each subject that should be reported now."""
         return [Faulty(edge) for edge in self.edges.values() if self._is_reportable(edge, now)]
 
     def wake(
         self, now: float, *, changing: bool = False, collecting: bool = False, voting: bool = False
     ) -> Sequence[Step]:
-        """Advance every edge that is due.
+        """Start, resend or time out the probes that are due, and return the resulting steps.
 
         ``changing`` is true while a view change is in progress, and ``collecting`` during its convergecast.
-        ``voting`` is true once that has a proposal, so that further reports cannot hasten it.
+        ``voting`` is true once the convergecast has a proposal, so that further reports cannot hasten it.
         """
         if now - self.due > self._settings.probe_timeout:
             self._stats["stalls"] += 1
@@ -263,7 +276,7 @@ class Monitor:
         return self._take_steps()
 
     def on_ended(self, node_ids: Container[NodeId]) -> Sequence[Step]:
-        """Handle the proof that these processes have ended, which needs no further probe."""
+        """Mark the subjects among these provably ended processes as faulty, without further probes."""
         for edge in self.edges.values():
             if not edge.replaced and edge.subject.node_id in node_ids:
                 edge.replaced, edge.ended_by = True, AlertReason.REFUSED
@@ -283,7 +296,8 @@ class Monitor:
     def check(self, endpoint: Endpoint, now: float, *, is_asked: bool = True) -> None:
         """Probe a subject that another observer has reported, unless it is failing here already.
 
-        Unless this member ``is_asked`` for its report, that only ends the subject's wait in the slow start.
+        If this member was not asked for its report (``is_asked``), only a subject that still waits for its
+        first probe after a mass join is probed.
         """
         edge = self.edges.get(endpoint)
         if edge is not None and (is_asked or edge.starts_slowly) and (edge.streak or not edge.outcomes):
@@ -367,7 +381,7 @@ class Monitor:
             self._steps.append(Faulty(edge, refused and self._fails_alone(edge)))
 
     def _may_be_restarting(self, edge: Edge, now: float) -> bool:
-        """Return whether :meth:`await_restarts` excuses this subject."""
+        """Return whether a durable subject that has never answered may still be restarting."""
         return edge.misses_allowed > 0 and now < self._restart_grace_until and may_resume(edge.subject)
 
     def _fails_alone(self, edge: Edge) -> bool:
@@ -377,7 +391,7 @@ class Monitor:
         return failing == 1 and not may_resume(edge.subject)
 
     def _start_next(self, probed: Edge, now: float) -> None:
-        """End an edge's turn in the slow start."""
+        """Finish an edge's first probe after a mass join, and schedule the first probe of the next edge."""
         probed.starts_slowly, edges = False, self.edges.values()
         if (edge := slow_start.find_next(edges)) is not None and not edge.is_urgent:
             self._schedule(edge, self._pacing.after_turn(probed, edges, now))

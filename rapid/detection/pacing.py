@@ -28,8 +28,8 @@ from rapid.detection.edge import Edge
 from rapid.settings import Settings
 
 SKIPPED_PER_REFUSAL = 2
-"""How many times as many probes are skipped of a subject that is reported for refusing them. Each opens a
-connection, which costs as much as six answered probes."""
+"""The factor on the probes that lag skips, for a subject that is reported for refusing connections. Each of
+its probes opens a connection, which costs as much as six answered probes."""
 STABLE_AFTER = 4
 """Consecutive answers after which a subject is probed in every other interval. Without this, an idle cluster
 sends two thirds more messages."""
@@ -74,7 +74,7 @@ class Pacing:
     # -- ticks
 
     def align(self, size: int) -> None:
-        """Take the phase of this member's group. The groups divide the period of stable subjects evenly."""
+        """Align this member's probe times with its group's. The groups of a cluster are evenly spaced."""
         if self._tick_origin is not None:
             period = 2 * self._settings.probe_interval
             groups = 1 + floor(size * TIMEOUT_PER_MEMBER / self._settings.probe_timeout)
@@ -95,7 +95,7 @@ class Pacing:
         return now + slow_start.stagger(spread, interval, self._share)
 
     def after_turn(self, probed: Edge, edges: Iterable[Edge], now: float) -> float:
-        """Return when the next edge of the slow start has its turn.
+        """Return when to send the next new subject its first probe, after a mass join (``slow_start.py``).
 
         With L observers connected, the root learns of any failure and asks the others. So from then on, a
         busy member skips as many intervals between its connections as between its probes.
@@ -150,7 +150,7 @@ class Pacing:
         return self.next_tick(now + seconds)
 
     def choose_deferral(self, now: float, changing: bool, collecting: bool, voting: bool) -> Deferral:
-        """Return the deferral in this phase of a view change; see :meth:`Monitor.wake`."""
+        """Return how long probes wait in this phase of a view change; see :meth:`Monitor.wake`."""
         if voting and self._delays.skipped_probes(now):
             return UNLIMITED
         if collecting or now < self._change_expected_until:
@@ -158,7 +158,7 @@ class Pacing:
         return SHORT if changing else NONE
 
     def defers(self, edge: Edge, edges: Collection[Edge], deferral: Deferral, now: float) -> bool:
-        """Return whether the due probe of one of the ``edges`` waits for another interval, and count that."""
+        """Return whether to postpone this edge's due probe by one interval, and count the postponement."""
         if edge.is_urgent:
             return False
         if deferral is UNLIMITED or (edge.starts_slowly and edge is not slow_start.find_next(edges)):

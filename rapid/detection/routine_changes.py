@@ -36,5 +36,5 @@ class RoutineChanges:
             self.requested[process] = None
 
     def passes(self, process: Process) -> bool:
-        """Return whether this subject is stable on any number of rings."""
+        """Return whether this subject's update or leave now counts as stable, however few rings report it."""
         return self.is_hurried and process in self.requested

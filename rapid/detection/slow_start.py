@@ -15,9 +15,9 @@ from rapid.detection.edge import Edge
 BULK_JOIN = 30
 """The number of new members in one view above which the first probes wait."""
 JOINERS_PER_INTERVAL = 100
-"""So many further new members delay them by an interval."""
+"""Each time this many members join beyond ``BULK_JOIN``, the first probes wait one more interval."""
 LONGEST_INTERVAL = 1.5
-"""Longer intervals count as this many seconds there, because a view does not spread more slowly with them."""
+"""The most seconds that an interval counts for in that delay. A view spreads no slower with longer ones."""
 LONGEST_DELAY = 5.0
 """The limit of that delay, in intervals."""
 SLOW_START = 500
@@ -25,7 +25,7 @@ SLOW_START = 500
 still spread after ``LONGEST_DELAY``. Fewer finish the burst sooner than the root could ask for the reports of
 observers that have not connected."""
 ROUND_TRIPS = 40
-"""A turn lasts so many times as long as its first probe has taken, which keeps the queues short."""
+"""The pause between two first probes, in round trips of the earlier one. It keeps the queues short."""
 
 
 def estimate_spread(joined: int, interval: float) -> float:
@@ -34,7 +34,7 @@ def estimate_spread(joined: int, interval: float) -> float:
 
 
 def stagger(spread: float, interval: float, share: float) -> float:
-    """Return the seconds until a member begins. ``share``, from 0 to 1, is its place among all."""
+    """Return the seconds until a member's first probes. ``share``, from 0 to 1, is its place among all."""
     return min(spread, LONGEST_DELAY * interval) + interval - share * min(spread, 2 * interval)
 
 
@@ -48,6 +48,6 @@ def is_needed(joined: int, interval: float) -> bool:
 
 
 def find_next(edges: Iterable[Edge]) -> Edge | None:
-    """Return the edge whose turn it is; None while one is connecting, or all have been probed."""
+    """Return the next edge to get its first probe; None while one is connecting, or all have been probed."""
     waiting = [edge for edge in edges if edge.starts_slowly]
     return waiting[0] if waiting and not any(edge.sequence for edge in waiting) else None

@@ -122,8 +122,11 @@ class Tally:
         return [one.endpoint for one in failed if not self.has_refused((one.endpoint, one.node_id))]
 
     def reveals_others(self, subject: Endpoint) -> bool:
-        """Return whether no other member is reported, and the subject cannot become stable without a second
-        failure showing: the observers that it needs for that also hold ``l`` rings of each other member."""
+        """Return whether this subject can be reported without waiting for a simultaneous failure.
+
+        That holds if no other member is reported, and the observers without which the subject cannot become
+        stable also hold ``l`` rings of each other member. They would then report a second failure too.
+        """
         view = self._configuration
         held = Counter(view.observers(subject))
         needed = {observer for observer, rings in held.items() if rings > view.k - self._h}

@@ -20,7 +20,7 @@ class Verdicts:
         """The members' reports in earlier epochs with the same members, for the verdicts on them."""
 
     def amend(self, by_count: Stability, reports: SubjectReports) -> Stability:
-        """Return the stability of a subject, given the result of the H/L rule."""
+        """Return a subject's stability: the H/L rule's result, corrected by verdicts and credibility."""
         if by_count is IGNORED or (by_count is STABLE and self._credibility.has_multiple_reporters(reports)):
             return by_count
         if reports.expired:

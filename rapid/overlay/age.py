@@ -29,7 +29,10 @@ def find_joined(member: Member) -> float:
 
 
 def mark_founder(member: Member) -> Member:
-    """Complete the mark of a founder, if it has one. An update could come later than a joiner's."""
+    """Return a founder with version 1 as its announced age, if it announces one.
+
+    An update could be decided later than a joiner's, who would then seem older.
+    """
     if AGE_KEY not in member.metadata:
         return member
     return replace(member, metadata={**member.metadata, AGE_KEY: _write(member, 1)})
@@ -43,7 +46,10 @@ def require_room(metadata: Mapping[str, str]) -> None:
 
 
 class OwnAge:
-    """Keeps the mark of this member. Any thread may call :meth:`announce`; the rest is for the library's."""
+    """Maintains the metadata entry that announces this member's age.
+
+    Any thread may call :meth:`announce`. The other methods are for the library's thread.
+    """
 
     def __init__(self) -> None:
         self.is_announced: bool = False
@@ -52,12 +58,12 @@ class OwnAge:
         self._joined = 0
 
     def announce(self, metadata: Mapping[str, str]) -> None:
-        """Add the mark from the next update on; raise :class:`MetadataError` if these leave no room."""
+        """Announce the age from now on. Raise :class:`MetadataError` if ``metadata`` leaves no room."""
         require_room(metadata)
         self.is_announced = True
 
     def on_view(self, me: Member, version: int) -> None:
-        """Take this member as a new view shows it. Its first version under this node id is its age."""
+        """Record the version of the first view that contains this node id, which is the member's age."""
         if self._me is None or self._me.node_id != me.node_id:
             self._me, self._joined = me, version
 
@@ -66,7 +72,7 @@ class OwnAge:
         self._me = None
 
     def with_mark(self, metadata: Mapping[str, str]) -> dict[str, str]:
-        """Return the metadata with the present mark in place of an earlier one."""
+        """Return the metadata with this member's current age entry, replacing any earlier one."""
         marked = {key: value for key, value in metadata.items() if key != AGE_KEY}
         if self.is_announced:
             marked[AGE_KEY] = "" if self._me is None else _write(self._me, self._joined)

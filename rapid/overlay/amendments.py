@@ -24,7 +24,7 @@ def list_heirs(configuration: Configuration, cut: Cut) -> list[Endpoint]:
 
 
 def with_quorum(configuration: Configuration, cut: Cut) -> Cut:
-    """Return the cut, changed so that a departing voter does not leave the quorum to seats.
+    """Amend a cut so that, after a voter departs, the quorum does not depend on offline voters' seats.
 
     The cut releases the oldest seats until the voting members are a majority. If it would create a seat,
     the departures wait for the next cut instead.

@@ -142,12 +142,12 @@ class Configuration:
         return map(itemgetter(summary), self._pages)
 
     def summarise_metadata(self, summary: Summary[_T]) -> Iterator[_T]:
-        """Do the same as :meth:`summarise`, but skip the groups in which no member has metadata."""
+        """Apply a function to groups of members like :meth:`summarise`, skipping groups without metadata."""
         return map(itemgetter(summary), filter(itemgetter(count_entries), self._pages))
 
     @property
     def flaw(self) -> str | None:
-        """Why no cluster can have this configuration; None when one can."""
+        """The reason why this configuration is invalid, or None if it is valid."""
         if len({seat.endpoint for seat in self.seats if seat.endpoint not in self}) < len(self.seats):
             return "a stopped voter's seat has the same address as another entry"
         return None if self.voter_count else "none of its members votes"
@@ -187,7 +187,7 @@ class Configuration:
         return any(self.summarise_metadata(have_packed_offers))
 
     def write_problem(self, write: Value) -> str | None:
-        """Return why this configuration cannot take a write, or None when it can."""
+        """Return why a write of an agreed value does not apply to this configuration, or None."""
         if self.level < LEVEL_AGREED_VALUES:
             return f"some members speak level {self.level} of the protocol, which has no agreed values"
         if write.deletes and not self._deletes_values:
@@ -277,7 +277,7 @@ class Configuration:
         return member
 
     def has_seat(self, process: Member) -> bool:
-        """Return whether this very process is out of the view and has kept its seat."""
+        """Return whether the process with this endpoint and node id is an offline voter with a seat."""
         return any(
             seat.node_id == process.node_id and seat.endpoint == process.endpoint for seat in self.seats
         )
@@ -324,17 +324,16 @@ class Configuration:
         return known is not None and known.node_id == member.node_id
 
     def takes_part(self, process: Member) -> bool:
-        """Return whether this very process is a member, or has kept its seat."""
+        """Return whether the process with this endpoint and node id is a member, or has a seat."""
         return self.includes(process) or self.has_seat(process)
 
     @property
     def is_single(self) -> bool:
-        """Whether only one process takes part, so that it has nobody to agree with."""
+        """Whether there is only one member and no seat, so that the member decides alone."""
         return self.size + len(self.seats) == 1
 
     def observers(self, endpoint: Endpoint) -> tuple[Endpoint, ...]:
-        """Return the observers of this member: its successor on each ring, in ring order; none when it is
-        alone.
+        """Return a member's observers: its successor on each ring, in ring order; none if it is alone.
 
         On the :func:`backward_ring`, if there is one, it is the predecessor instead.
         """
@@ -496,7 +495,7 @@ class Configuration:
 
 
 def _as_seat(voter: Member) -> Member:
-    """Return a voter as its seat keeps it: with its level, and without other metadata."""
+    """Return the record of a failed voter's seat: its address, node id and level, without other metadata."""
     stated = {LEVEL_KEY: str(level_of(voter))} if voter.node_id.level < LEVEL_DURABLE_IDS else {}
     return Member(voter.endpoint, voter.node_id, stated)
 

@@ -1,4 +1,4 @@
-"""Marks: the metadata keys that are the library's, and describe one process only."""
+"""Marks: the metadata entries whose keys begin with ``rapid.``. They belong to the library."""
 
 from __future__ import annotations
 

@@ -85,7 +85,7 @@ class Endpoint(NamedTuple):
 
 
 def checked_endpoints(hosts: list[str], ports: list[int]) -> list[Endpoint]:
-    """Do the same as :meth:`Endpoint.checked` for many endpoints, several times faster."""
+    """Validate many hosts and ports like :meth:`Endpoint.checked`, several times faster."""
     distinct = dict(zip(hosts, hosts, strict=True))
     for host in filterfalse(_PLAIN_HOST.fullmatch, distinct):
         Endpoint.checked(host, 0)
@@ -265,7 +265,7 @@ class Member:
 
 
 def have_own_level(node_ids: Iterable[NodeId]) -> bool:
-    """Return whether all these processes speak exactly this version's level."""
+    """Return whether all these node ids encode exactly this release's protocol level."""
     return all(map(bytes.endswith, node_ids, repeat(_LEVEL_MARK + bytes([PROTOCOL_LEVEL]))))
 
 
@@ -287,9 +287,10 @@ def state_level(metadata: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def is_known_to_speak(member: Member, level: int) -> bool:
-    """Return whether the process that has written a member's metadata speaks at least this level.
+    """Return whether the process that wrote a member's metadata certainly supports at least this level.
 
-    An earlier release may have resumed a state file with its node id. It drops the stated level.
+    The node id alone does not show that, because an older release may have resumed the state file. An older
+    release does not state its level in the metadata.
     """
     return level_of(member) >= level and (LEVEL_KEY in member.metadata or not may_resume(member))
 

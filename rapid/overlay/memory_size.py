@@ -33,7 +33,10 @@ def of_cut(cut: Cut) -> int:
 
 
 def of_value(value: Value) -> int:
-    """Count the data like the widest text, so that the cuts of one answer also fit into one message."""
+    """Return the estimated size of an agreed value, in bytes.
+
+    The data counts like the widest text, so that the cuts of one answer also fit into one message.
+    """
     return CHANGE + WIDEST * (len(value.name) + len(value.data))
 
 

@@ -23,10 +23,10 @@ BACKWARD_LIMIT = 32
 BLOCK = 32
 """The number of endpoints in a new block. A block is split when it has twice as many."""
 SPARSE = 8
-"""A ring is divided anew when its blocks average less than one in this many of :data:`BLOCK` endpoints."""
+"""A ring is divided into new blocks when its average block is this many times smaller than :data:`BLOCK`."""
 _PORT = Struct("<i")
 _LANE = 9
-"""The bytes of a key among others in one integer. The first keeps a carry from reaching the next key."""
+"""The bytes for each key when many are packed into one integer: eight, and one that absorbs carries."""
 _T = TypeVar("_T")
 _Source = tuple[Sequence[int], Sequence[Endpoint], bytes]
 _HALF = 1 << 63
@@ -280,7 +280,7 @@ def make_rings(endpoints: Sequence[Endpoint], k: int) -> Work[tuple[Ring, ...]]:
 
 @lru_cache(maxsize=1)
 def _number_blocks(width: int) -> bytes:
-    """Return the table that translates the highest byte of a signed key to its block, of ``width`` values."""
+    """Return a table from a key's highest byte to its block's number; a block spans ``width`` values."""
     return bytes([(byte ^ 0x80) // width for byte in range(256)])
 
 

@@ -18,7 +18,7 @@ from rapid.overlay.member import (
 
 
 def describe(members: tuple[Member, ...]) -> bytes:
-    """Return :func:`described` of each member. A voter without metadata takes a shortcut."""
+    """Return the members' concatenated encodings for hashing, as :func:`described` gives them."""
     parts, last_name, prefix = [], None, b""
     for member in members:
         if member.metadata or not member.votes:
