@@ -61,4 +61,6 @@ The other folders
 ``join/`` is the joiner's side of a join, and ``admission/`` the members' side. ``epoch/audience.py`` and
 ``epoch/sweep.py`` let a few voters decide for a large cluster (section 5). Two folders go beyond the paper:
 ``lease/`` grants the leases for exclusive work, and ``recovery/`` handles lost quorums and second clusters.
+
+``rapid/_member/runtime/__init__.py`` continues this tour, from the driver to the application's callback.
 """

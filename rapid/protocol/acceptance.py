@@ -93,7 +93,7 @@ def _of_a_member(name: str) -> Callable[[Header, AcceptanceContext], str | None]
 
 
 def _decided(header: Header, here: AcceptanceContext) -> str | None:
-    """Accept a member's decision. If all members have left together, they confirm that to each other."""
+    """Apply the rule for a decision. After all members have left together, any former member may send one."""
     view = here.configuration
     have_all_left = view is not None and header.cluster_id == view.cluster_id and not view.voter_count
     return None if have_all_left and here.knows(header.sender) else _DECISION(header, here)
@@ -112,9 +112,9 @@ def _joiner_unreachable(header: Header, here: AcceptanceContext) -> str | None:
 
 
 def _gossip(header: Header, here: AcceptanceContext) -> str | None:
-    """Apply the rule for gossip.
+    """Return the reason to refuse a gossip batch, or None.
 
-    A joiner accepts its future cluster's from anyone, as it knows no members yet.
+    A joiner accepts gossip about its future cluster from anyone, because it knows no members yet.
     """
     if here.attempt is not None and here.attempt.cluster_id == header.cluster_id:
         return None

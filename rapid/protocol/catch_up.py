@@ -110,7 +110,7 @@ class CatchUp:
             self._outbox.stats["dropped:future_gossip"] += 1
 
     def take_kept(self) -> list[GossipBatch]:
-        """Return the gossip that was kept, oldest first; the caller keeps what is still of a later epoch."""
+        """Remove and return the stored gossip of later epochs, oldest first."""
         kept, self._future, self._future_size = self._future, [], 0
         return [batch for batch, _ in kept]
 
@@ -162,7 +162,7 @@ class CatchUp:
     # -- when both are in the same epoch
 
     def compare(self, peer: Endpoint, digest: int, epoch: Epoch) -> None:
-        """Exchange all entries with a peer whose digest differs twice in a row, while neither has changed."""
+        """Exchange all gossip with a peer if the same two digests have differed twice in a row."""
         own_digest = epoch.gossip.digest
         # members without a vote do not receive the gossip of others, nor do any before it is flooded
         floods = epoch.gossip.divert is None and epoch.votes and epoch.configuration.votes(peer)

@@ -40,7 +40,7 @@ ANY_NODE = NodeId(bytes(NodeId.SIZE))
 
 
 class Position(NamedTuple):
-    """The epoch of a process: the fields that a :class:`Probe` and its answer share, in their order."""
+    """A process's cluster, version and status: the fields that probes and their answers share, in order."""
 
     cluster_id: ClusterId | None = None
     version: int = 0
@@ -54,7 +54,7 @@ class Position(NamedTuple):
 
 
 class Identity:
-    """This process as a member: what it is, what it was started as, and what it wants to become."""
+    """This process's member record: its current form, its form at the start, and any pending update."""
 
     def __init__(self, me: Endpoint, rng: Random, options: NodeOptions) -> None:
         self._rng, self._options = rng, options
@@ -72,7 +72,10 @@ class Identity:
         return NodeId.draw(self._rng, self._options.level, durable=self._options.durable)
 
     def resume(self, stored: DurableState) -> None:
-        """Take the identity of a stored state, and its updates of the arguments that have not changed."""
+        """Adopt the node id of a state file, and its updates to the metadata and the vote.
+
+        A stored update is dropped if this process was started with different arguments for that field.
+        """
         given, started, updated = self.arguments, stored.arguments, stored.preferred
         if started is not None and updated is not None:
             if marks.strip(started) == marks.strip(given):
@@ -92,7 +95,7 @@ class Identity:
         self.member = self.arguments = self.preferred = replace(self.member, metadata=metadata)
 
     def become(self, member: Member) -> None:
-        """Continue as this member, which a view holds or an attempt to join has announced."""
+        """Replace this process's member record with the one from a view or from an attempt to join."""
         self.member = member
 
     def want(self, update: Member | None) -> None:
@@ -104,7 +107,10 @@ class Identity:
         self.member = replace(self.preferred, node_id=self.draw_node_id())
 
     def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
-        """Record an update of the application; None keeps a field. Raises :class:`MetadataError` first."""
+        """Record the application's update of the metadata or the vote; None keeps a field.
+
+        Invalid metadata raise :class:`MetadataError`, and change nothing.
+        """
         preferred, wanted = (
             replace(
                 member,
@@ -232,7 +238,7 @@ class Context:
             self.outbox.notify(NetworkQuality(self._degraded))
 
     def position(self) -> Position:
-        """Return the epoch of this process, as the last fields of a probe or of its answer."""
+        """Return this process's cluster, version and status, as the fields of a probe or of its answer."""
         view, gossip = self.configuration, self.gossip
         if view is None:
             return Position()
@@ -263,7 +269,7 @@ class Context:
         self.outbox.send(endpoint, Probe(self.me, ANY_NODE, sequence, *self.position()))
 
     def apply_to(self, observer: Endpoint) -> None:
-        """Ask a member whether this process, which was evicted, passes its health check."""
+        """Ask a future observer to run its health check on this evicted process."""
         applicant = replace(self.identity.preferred, node_id=self.node_id)
         self.outbox.send(observer, Probe(self.me, ANY_NODE, 0, *self.position(), applicant=applicant))
 

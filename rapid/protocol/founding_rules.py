@@ -33,7 +33,7 @@ class Rule(Enum):
 
 
 class ProcessFacts(NamedTuple):
-    """The knowledge of a process outside a living cluster."""
+    """The facts from which a process outside a living cluster decides whether to found one."""
 
     is_eligible: bool
     """It votes, and neither ``cluster_id`` nor a state file binds it to a cluster."""
@@ -51,7 +51,7 @@ class ProcessFacts(NamedTuple):
 
 
 class ClusterFacts(NamedTuple):
-    """A member's knowledge of its cluster."""
+    """The facts from which a member decides whether its cluster may grant leases."""
 
     awaits_witness: bool
     has_embargo: bool
@@ -59,7 +59,7 @@ class ClusterFacts(NamedTuple):
 
 
 def decide(facts: ProcessFacts | ClusterFacts) -> Rule:
-    """Return the first rule that applies. It is both the decision and its reason."""
+    """Return the first rule of the table that applies to these facts, which is both decision and reason."""
     if isinstance(facts, ProcessFacts):
         rows = [
             (Rule.JOIN, not facts.is_eligible),

@@ -72,7 +72,7 @@ class LeaveProcedure:
         return self._agreed_at is not None and not self._is_unconfirmed
 
     def shorten(self, now: float, timeout: float, limit: float) -> None:
-        """Give up after ``timeout`` seconds, or after ``limit`` if needed. Earlier deadlines stand."""
+        """Limit the leave to ``timeout`` more seconds, or to ``limit`` if this member's vote is needed."""
         self._limit = min(self._limit, now + limit)
         due, until = now + timeout, self._context.lease.until
         if (
@@ -84,7 +84,7 @@ class LeaveProcedure:
             self.probe_at = min(self.probe_at, max(now, self.due - self._check_time))
 
     def wake(self, epoch: Epoch, now: float) -> None:
-        """Probe the voters before the timeout, and extend it while this vote is needed and can help."""
+        """Probe the voters shortly before the leave times out, and extend it if they need this vote."""
         context, view, check = self._context, epoch.configuration, self.check
         if now >= self.probe_at:
             self.probe_at = now + context.settings.probe_timeout / 2
@@ -119,7 +119,7 @@ class LeaveProcedure:
             self.due = min(self.due, now + 2 * self._context.settings.probe_interval)
 
     def hand_over(self, successor: Configuration, now: float) -> None:
-        """Wait for a member of the decided configuration. Mostly its notice is on the way already."""
+        """Start to wait until a remaining member knows of this voter's removal, and schedule probes."""
         self._successor, self.probe_at = successor, now + self._context.settings.gossip_interval
 
     def await_observers(self, view: Configuration, cut: Cut) -> None:
@@ -137,7 +137,7 @@ class LeaveProcedure:
                 context.probe(voter)
 
     def on_heard(self, version: int, peer: Endpoint | None = None) -> bool:
-        """Record that a peer has this version, and return whether the wait is over."""
+        """Record that a peer has this version; return whether the leave is now known well enough to close."""
         if self._agreed_at is None or version < self._agreed_at:
             return False
         if version == self._agreed_at and self._successor is not None and peer not in self._successor:

@@ -52,7 +52,7 @@ from rapid.protocol.update_procedure import UpdateProcedure
 EARLY_REQUESTS_LIMIT = 256
 """How many requests for an update are kept until the epoch that they are for. They are repeated."""
 EARLY_LEASE_LIMIT = 4096
-"""How many requests for a lease, and queries of keepers. They are repeated as well."""
+"""The most lease requests and queries that are kept until their epoch begins. They are repeated too."""
 
 
 class Membership:
@@ -144,7 +144,7 @@ class Membership:
 
     @property
     def reason(self) -> str:
-        """Why ``timer`` still runs."""
+        """Why this member still waits: to return from its seat, or for ``bootstrap_expect`` members."""
         if self.seat is not None:
             return self.seat.reason
         expected = self._context.options.bootstrap_expect
@@ -196,8 +196,10 @@ class Membership:
             context.outbox.notify(VotersMissing((), 0))
 
     def announce(self, cut: Cut) -> None:
-        """Send the decision to some neighbours, without the contents to those that have them, and to the
-        members that this one has to notify."""
+        """Send the decided cut to the members that this one must notify.
+
+        Neighbours that already have the cut's contents get only its digest.
+        """
         view = self.configuration
         short, whole = (
             Decided(self._context.me, view.cluster_id, view.version, cut.digest, contents)
@@ -217,7 +219,7 @@ class Membership:
                 self._context.outbox.send(endpoint, whole)
 
     def follow(self, steps: Sequence[Step], now: float) -> None:
-        """Carry out the steps of the monitor."""
+        """Carry out the monitor's steps: send probes, request health checks, and report faulty subjects."""
         for step in steps:
             edge = step.edge
             if isinstance(step, ProbeSubject):
@@ -278,7 +280,7 @@ class Membership:
                 self.epoch.alert(seat, Status.LEAVING, (1 << view.k) - 1, now)
 
     def _report_own(self, status: Status, subject: Member, now: float) -> None:
-        """Report this member's own request, where it is the only voter."""
+        """Report this member's own request if it is the only voter, since nobody else could."""
         view = self.configuration
         if view.voter_count == 1 and view.votes(subject.endpoint):
             self.epoch.alert(subject, status, self.rings_for_request(subject.endpoint), now)
@@ -316,7 +318,7 @@ class Membership:
             self.on_lease_message(message, now)
 
     def _needs_my_vote(self, cut: Cut | None) -> bool:
-        """Whether this member is the only voter because all others were updated in the same cut, too."""
+        """Return whether this member must stay the only voter, because the cut changed all members."""
         view = self.configuration
         alone = cut is not None and len(cut.updated) + len(cut.joined) == view.size
         return alone and view.voter_count == 1
@@ -324,13 +326,13 @@ class Membership:
     # -- leases
 
     def use_lease(self, used: bool, now: float) -> None:
-        """Keep a lease from now on, or no longer. The application works on nothing at this moment."""
+        """Start or stop renewing a lease. The application must be doing no exclusive work at this moment."""
         self._context.lease.use(used, now)
         self.start_update(now)
         self.on_released(now)
 
     def on_released(self, now: float) -> None:
-        """Act on a release of the application."""
+        """Tell the waiting keepers that the application has released a view, and resume a pending leave."""
         self.leasing.on_released(now)
         if self.leave is not None and now < self.announce_leave_at and now >= self._context.lease.until:
             self.announce_leave(now)
@@ -423,7 +425,7 @@ class Membership:
             self.epoch.alert(wanted, Status.UPDATED, rings, now)
 
     def rings_for_request(self, endpoint: Endpoint) -> int:
-        """The rings on which this member reports that another one leaves or is updated."""
+        """Return the bitmap of the rings on which this member reports another member's leave or update."""
         view, me = self.configuration, self._context.me
         if view.asks_voters and view.votes(me):
             return (1 << view.k) - 1

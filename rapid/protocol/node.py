@@ -127,14 +127,14 @@ class Node:
 
     @property
     def founding_problem(self) -> str | None:
-        """Why no cluster has replaced this process' ended one: empty if unknown, None unless it has ended."""
+        """Why no new cluster has replaced the ended one; empty if unknown, None if it has not ended."""
         state = self._parts.state
         has_ended = isinstance(state, Membership | Rejoining) and state.has_ended
         return self._parts.replacement.obstacle if has_ended and self._context.witness is None else None
 
     @property
     def wanted(self) -> Member | None:
-        """This process as :meth:`update` asks for it; None once the members have agreed on that."""
+        """This process's member record with the pending :meth:`update`; None once a view contains it."""
         return self._context.identity.wanted
 
     @property
@@ -166,7 +166,7 @@ class Node:
         return isinstance(self._parts.state, New)
 
     def start_with(self, metadata: Mapping[str, str]) -> None:
-        """Have a new node begin with these metadata instead of those of its options."""
+        """Replace the metadata of the options, before the node has started."""
         assert self.is_new, "any other node needs an update"
         self._context.identity.start_with(metadata)
 
@@ -222,7 +222,7 @@ class Node:
             state.attempt.on_discovered(rejoin_targets(context, last_members))
 
     def on_ended(self, node_ids: Mapping[NodeId, bool], now: float) -> None:
-        """Take the proof that these processes have ended, and that none goes on under their node ids.
+        """Record that these processes have provably ended, and that no other resumes their node ids.
 
         When the other voters can never agree again, the first seed founds a new cluster. The proof counts for
         the present configuration or attempt to join, so repeat it with each :meth:`on_discovered`. The values
@@ -241,7 +241,7 @@ class Node:
     def on_listed(
         self, addresses: Sequence[Endpoint], asked_at: float, now: float, details: Details = NO_DETAILS
     ) -> None:
-        """Take the witness' answer to a look-up that began at ``asked_at``; an empty one if it has failed."""
+        """Handle the witness's list from a look-up begun at ``asked_at``; it is empty after a failure."""
         self._advance(now)
         witness, state = self._context.witness, self._parts.state
         if witness is None:
@@ -277,7 +277,7 @@ class Node:
         return self.witness_obstacle(now)
 
     def find_silent_replicas(self, now: float) -> list[Endpoint]:
-        """Return the addresses of the witness that would keep this cluster from resuming after a lapse."""
+        """Return the listed addresses that do not answer, and so would block the witness's next census."""
         witness = self._context.witness
         return [] if witness is None else witness.find_silent(now)
 
@@ -288,7 +288,8 @@ class Node:
     def rule_out_rivals(self, is_only: Callable[[ClusterId], bool], now: float) -> None:
         """Stop waiting for other clusters, if ``is_only`` proves that none has a process.
 
-        That ends the look of an idle cluster, and the embargo of a founder that is still alone.
+        That ends the search for rivals when exclusive work first appears, and the embargo of a founder that
+        is still alone.
         """
         self._advance(now)
         context, view = self._context, self._context.configuration
@@ -374,7 +375,7 @@ class Node:
         settle(self._parts, now)
 
     def write(self, write: Value, expected: Value | None, now: float) -> None:
-        """Offer a write in each configuration that holds ``expected``, until :meth:`withdraw_write`."""
+        """Propose a write of an agreed value whenever the view holds ``expected``, until it is withdrawn."""
         self._advance(now)
         self._context.writes.add(write, expected)
         if (epoch := self.epoch) is not None:
@@ -385,10 +386,10 @@ class Node:
         self._context.writes.withdraw(write)
 
     def use_lease(self, used: bool, now: float) -> None:
-        """Keep a lease on each view from now on, or no longer (docs/internals/ownership.md).
+        """Start or stop keeping a lease on each view (docs/internals/ownership.md).
 
-        :class:`LeaseRenewed` reports each lease. The application works on nothing exclusively when it calls
-        this, and with ``used=False`` begins nothing later.
+        :class:`LeaseRenewed` reports each lease. The application must be doing no exclusive work when it
+        calls this, and after ``used=False`` it must start none.
         """
         self._advance(now)
         if isinstance(self._parts.state, Membership):
@@ -401,8 +402,8 @@ class Node:
     def release(self, cluster_id: ClusterId, version: int, now: float) -> None:
         """Record that the application has stopped all work that this version does not assign to it.
 
-        To be called for each installed view while a lease is used. From then on the application begins only
-        what this version or a later one gives it.
+        Call this for each installed view while a lease is used. From then on the application may start only
+        items that this version or a later one assigns to it.
         """
         self._advance(now)
         self._context.lease.release(cluster_id, version)
@@ -542,7 +543,7 @@ class Node:
             self._parts.state.follow(steps, now)
 
     def _advance(self, now: float) -> None:
-        """Take the time of an input. After a suspension, any input may come before the overdue timers."""
+        """Advance the node's clock, and detect a suspension before any input or timer is handled."""
         context = self._context
         before, context.now = context.now, now
         interval = self.settings.probe_interval

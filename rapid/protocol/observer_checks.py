@@ -20,7 +20,7 @@ class ObserverChecks:
         """Whether a member with a health check has ever probed this process."""
 
     def on_probed(self, sender: Endpoint, view: Configuration, *, checks: bool) -> None:
-        """Take a probe of this very process, which says whether its sender has a health check."""
+        """Record whether the sender of a probe to this member has a health check."""
         self.is_checked |= checks
         if checks is self._own:
             self._differing.pop(sender, None)
@@ -29,7 +29,7 @@ class ObserverChecks:
             self._differing[sender] = peer
 
     def list_differing(self, view: Configuration | None) -> tuple[Endpoint, ...]:
-        """Return the present observers that differ from this member."""
+        """Return the observers that have a health check while this member has none, or the reverse."""
         if not self._differing or view is None or (me := view.member(self._me)) is None or _only_sends(me):
             return ()
         peers = filter(None, map(self._differing.get, sorted(set(view.observers(self._me)))))
@@ -37,5 +37,5 @@ class ObserverChecks:
 
 
 def _only_sends(member: Member) -> bool:
-    """Return whether an adapter has started this member, which cannot be given a check."""
+    """Return whether a member has joined only to send an adapter's messages, and so can have no check."""
     return SENDER_KEY in member.metadata and not member.sick

@@ -62,8 +62,9 @@ class Seated:
 class LeaseRenewed:
     """This member has a lease on this version until ``until``, by the clock of the node's inputs.
 
-    ``settled``: nobody else works on what the version gives to this member. ``installed``: all members have
-    installed the version, so what it takes from this member can begin elsewhere as soon as it ends here.
+    ``settled``: no other member still works on the items that the version assigns to this one. ``installed``:
+    all members have installed the version, so an item that this member loses can start elsewhere as soon as
+    it stops here.
     """
 
     cluster_id: ClusterId

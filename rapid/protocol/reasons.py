@@ -1,4 +1,4 @@
-"""Causes are values: a reason is a sentence for people that carries its causes, and code tests only those."""
+"""Reasons: texts for people that carry their causes as values, so that code never matches on wording."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Cause(Enum):
 
 
 class Reason(str):
-    """A text with the given causes, and with the causes of the given texts, which it quotes.
+    """A string with ``causes``. Each source is a ``Cause``, or a quoted ``Reason`` whose causes it inherits.
 
     String operations return a plain ``str`` without causes. Give applications only ``str(reason)``, because
     serializers refuse subclasses.

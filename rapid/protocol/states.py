@@ -95,7 +95,7 @@ class Rejoining:
         return former is not None and former.has_ended
 
     def on_probed(self, former_member: Endpoint) -> None:
-        """Ask this peer as well from now on. It is in a cluster, and may be the only way into it."""
+        """Remember a former fellow member that has probed this process, as a contact for rejoining."""
         if self.check is not None:
             self.check.on_probed(former_member)
         if self.probation is not None:

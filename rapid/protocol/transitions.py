@@ -54,7 +54,7 @@ def start_join(parts: Parts, seeds: Sequence[Endpoint], now: float) -> None:
 
 
 def follow_attempt(parts: Parts, attempt: JoinAttempt, outcome: Outcome | None, now: float) -> None:
-    """Handle the outcome of an input to the attempt of a process outside a cluster."""
+    """Found a cluster or give up, if ``outcome`` says so, after an input to a joiner's attempt."""
     parts.context.identity.become(attempt.member)
     parts.join_handler.bulk.follow(attempt, now)
     match outcome:
@@ -85,7 +85,7 @@ def found(parts: Parts, rule: Rule, now: float) -> None:
 
 
 def replace_by_force(parts: Parts, members: Sequence[Member], predecessor: Configuration, now: float) -> None:
-    """Continue the versions and the agreed values of ``predecessor`` in a new cluster.
+    """Found a forced cluster of ``members``, which continues the versions and values of ``predecessor``.
 
     This process is the first of the ``members``, and votes if none of them does.
     """
@@ -118,7 +118,7 @@ def force(parts: Parts, state: Membership | Rejoining, now: float) -> None:
 
 
 def follow_successor(parts: Parts, notice: NewClusterForced, now: float) -> None:
-    """Follow this process' cluster into the forced one, which evicts it unless it is listed there."""
+    """Switch to the forced cluster that replaces this one. A member that it does not list is evicted."""
     context, state, theirs = parts.context, parts.state, notice.configuration
     assert context.configuration is not None, "only a cluster is replaced"
     if isinstance(state, Membership) and not theirs.takes_part(context.member):
@@ -174,7 +174,7 @@ def enter(
     *,
     stored: DurableState | None = None,
 ) -> None:
-    """Become a member of a cluster: by ``attempt``, from a ``stored`` state, or from its start."""
+    """Become a member of a cluster: after a join ``attempt``, from a ``stored`` state, or at its start."""
     context, state = parts.context, parts.state
     before = context.install(configuration)
     context.lineage.enter(configuration.cluster_id, predecessors)
@@ -233,7 +233,7 @@ def settle(parts: Parts, now: float) -> None:
 
 
 def settle_recovery(parts: Parts, state: Membership, now: float, *, had_quorum: bool) -> None:
-    """Follow this member's view and quorum in the rules between clusters."""
+    """Apply the rules between clusters after an input: the wait for seeds, absences, and an ended cluster."""
     context = parts.context
     if context.embargo.awaited_seeds:
         context.gathering.follow(state.configuration)
@@ -265,7 +265,7 @@ def adopt_missed(parts: Parts, state: Membership) -> None:
 def install(
     parts: Parts, state: Membership, configuration: Configuration, cut: Cut | None, now: float
 ) -> None:
-    """Follow this member's cluster into a later configuration. ``cut`` is None after a snapshot."""
+    """Install a later configuration of this cluster and start its epoch. A snapshot has no ``cut``."""
     context = parts.context
     before = context.install(configuration)
     parts.catch_up.on_installed(before, cut)
@@ -453,7 +453,7 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
 def start_rejoin(
     parts: Parts, last_members: Sequence[Endpoint], now: float, probation: Probation | None = None
 ) -> None:
-    """Rejoin after a check of the links, and after the ``probation``."""
+    """Enter the state ``Rejoining``, which checks the links and serves any ``probation`` before it joins."""
     context = parts.context
     check = RejoinCheck(context, last_members, now, parts.damping.draw_pause())
     parts.state = Rejoining(check, last_members, JoinTimer(context.settings, now, rejoining=True), probation)

@@ -54,7 +54,7 @@ class VoteCheck:
         return view.voter_count - silent >= classic_quorum(view.voter_count)
 
     def is_spare(self, view: Configuration, leaving: Collection[Endpoint], since: float) -> bool:
-        """Return whether the quorum is far from needing this vote. In a full mesh it never is.
+        """Return whether the quorum can easily do without this leaving voter. In a full mesh it never can.
 
         A voter must be reported as ``leaving`` itself. Otherwise it may not know of the other leavers either.
         """

@@ -1,5 +1,24 @@
-"""Admits a crowd of joiners in one view, with the work shared among seeds and joiners
-(docs/internals/design.md).
+"""Admits a crowd of joiners in one view, with the work shared among seeds and joiners.
+
+When a whole cluster starts at once, its first few members are the observers of every joiner. With the paper's
+join, each of them would have to connect to most of the joiners. So when many joiners wait at one seed, they
+probe each other instead:
+
+1. Each joiner picks one of the seeds at random, which spreads the load.
+2. The seed asks a new joiner to probe several earlier joiners, which makes it their *sponsor*. Sponsors get
+   sponsors in turn, so the joiners form trees, and the seed probes only the roots. A joiner is verified when
+   a chain of answered probes leads from the seed to it. If a chain breaks, the seed probes the affected
+   joiners itself.
+3. The seeds tell the *collector*, the first voter in the order of ring 0, when a joiner has asked and when it
+   is verified. The collector waits for a limited time while more keep arriving. It then proposes the whole
+   batch. Voters follow a proposal with over 16 joiners as it is, because each would otherwise handle an alert
+   for each joiner. For fewer, the collector reports them on all rings at once, so that all voters propose the
+   same cut.
+4. The first view travels down the trees, whose connections are already open. A joiner whose sponsor has
+   failed fetches the view from the first observer that sends it a probe.
+5. The first probes wait until the view has spread, because each opens a connection (``slow_start.py``).
+
+docs/internals/design.md, "Crowds", has a picture, and the price of this shortcut.
 """
 
 from __future__ import annotations
@@ -38,10 +57,9 @@ Answer = Callable[[JoinRequest, Hashable | None, float], None]
 class BulkJoin:
     """This process' part in the admission of a crowd: as a seed, as a sponsor and as the collector.
 
-    A seed has its joiners verified by a :class:`Sponsor` tree, and passes them *upstream*: a member to the
-    collector, which is the first voter, and a process that is still joining to the peer that it has asked.
-    The collector reports them together. The first view then travels down the trees. Whole trees are verified
-    at once, seconds apart, so a member also *announces* each joiner, and the collector waits for it.
+    A seed passes its verified joiners *upstream*: a member passes them to the collector, and a process that
+    is still joining to the peer that it has asked. Whole trees are verified simultaneously, seconds apart, so
+    a member also *announces* each joiner, and the collector waits for it.
 
     A seed that is not a member yet answers for the cluster that it has asked itself. ``answer`` handles a
     waiting joiner's request once this process is a member.
@@ -55,7 +73,7 @@ class BulkJoin:
         self._epoch: Epoch | None = None
         self._attempt: JoinAttempt | None = None
         self._followed: tuple[ClusterId | None, int] = None, 0
-        """The position of ``_attempt`` that the waiting joiners were told."""
+        """The cluster and version of ``_attempt`` that the waiting joiners were last told."""
         self._sponsor: Sponsor | None = None
         self._report_at = inf
         self._repair_at = inf
@@ -65,7 +83,7 @@ class BulkJoin:
 
     @property
     def size(self) -> int:
-        """The size of the crowd for which this process delegates; 0 while joiners take the paper's way."""
+        """The number of joiners that wait here as a crowd; 0 while they join through their observers."""
         epoch = self._epoch
         if epoch is not None and (epoch.quorum_lost or epoch.configuration.level < LEVEL_SPONSORS):
             return 0
@@ -74,13 +92,13 @@ class BulkJoin:
     # -- requests of joiners
 
     def on_asked(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
-        """Count a compatible joiner."""
+        """Count a compatible joiner towards the crowd, and let the batch wait for it."""
         if self.crowd.add(request, token, now):
             self._expect(request.sender, now)
             self._settle(now)
 
     def keep_waiting(self, request: JoinRequest, token: Hashable | None, attempt: JoinAttempt) -> bool:
-        """Answer for a seed that is still joining. Return False to turn the joiner away instead."""
+        """Tell a joiner to wait at this seed, which is still joining. Return False to turn it away."""
         context, cluster_id = self._context, attempt.cluster_id
         if request.node_id.level < LEVEL_SPONSORS or replies.mismatch(request, context.settings, cluster_id):
             return False
@@ -93,7 +111,7 @@ class BulkJoin:
         return waits
 
     def enlist(self, request: ObserveRequest, token: Hashable | None, now: float) -> bool:
-        """Add a joiner to this process' cohort. Return False if it has to take the paper's way."""
+        """Have a joiner verified by sponsors. Return False if it must join through its observers instead."""
         joiner, sponsor = request.member, self._sponsor_for(request.cluster_id, request.version)
         if sponsor is None or not (self.size or sponsor.cohort.find(joiner)) or not self._may_admit(joiner):
             return False
@@ -105,7 +123,7 @@ class BulkJoin:
         return True
 
     def batch(self, joiner: Member, now: float) -> None:
-        """Batch a joiner that a lone member has probed as its only observer."""
+        """Add a joiner to the next cut, after the cluster's only member has probed it."""
         self._intake.add(joiner, now)
         self._settle(now)
 
@@ -176,7 +194,7 @@ class BulkJoin:
     # -- changes of the view
 
     def follow(self, attempt: JoinAttempt, now: float) -> None:
-        """Follow this process' own attempt. Waiting joiners learn of each version that it asks."""
+        """Track this seed's own attempt to join, and tell the waiting joiners of each new version."""
         self._attempt = attempt if attempt.contact is not None else None
         if self._followed != self._position:
             self._followed, self._sponsor = self._position, None
@@ -236,7 +254,10 @@ class BulkJoin:
         return self._sponsor
 
     def _may_admit(self, joiner: Member) -> bool:
-        """Return whether a joiner can do without observers. An address in use or a seat needs them."""
+        """Return whether sponsors may verify a joiner, so that it needs no observers.
+
+        That excludes a joiner at the address of a member or a seat, and releases without sponsors.
+        """
         view = None if self._epoch is None else self._epoch.configuration
         if joiner.node_id.level < LEVEL_SPONSORS or joiner.endpoint == self._context.me:
             return False
@@ -247,7 +268,7 @@ class BulkJoin:
         self._postpone_repair(now)
 
     def _postpone_repair(self, now: float) -> None:
-        """Repair only when all is quiet. Under load, a sponsor's report may just be waiting to be read."""
+        """Postpone probing the joiners of silent sponsors. Under load, their reports may just be queued."""
         self._repair_at = now + 2 * self._intake.quiet_time(self.size, now) if self.size else inf
 
     def _settle(self, now: float) -> None:

@@ -1,4 +1,4 @@
-"""The joiners of one epoch that this process answers for, as a tree in which sponsors probe the others."""
+"""A cohort: the joiners that this process verifies in one epoch, arranged in trees of sponsors."""
 
 from __future__ import annotations
 

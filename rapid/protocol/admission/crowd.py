@@ -16,7 +16,7 @@ LIMIT = 1 << 15
 
 
 def needs_no_alerts(joiners: int, level: int) -> bool:
-    """Return whether voters follow a proposal with so many joiners as it is.
+    """Return whether a proposal with this many joiners travels without alerts, and voters adopt it as is.
 
     The collector makes a crowd's alerts alone, so they prove no more than its proposal. They cost far more,
     and arrive in pieces, of which a voter would propose the first.

@@ -12,11 +12,13 @@ from rapid.settings import Settings
 STRETCH = 3
 """Multiplies the batching times, because one large view change costs far less than several."""
 INTERRUPTIONS = 3
-"""So many view changes in a row may interrupt a batch before the next one is cut short."""
+"""The number of consecutive view changes that may discard a batch before the next batch is shortened."""
 JOINERS_PER_DELAY = 50
-"""So many joiners extend the longest wait by one ``batch_max_delay``. A slower stream enters in parts."""
+"""Each time this many joiners arrive, the longest wait grows by one ``batch_max_delay``. A slower stream of
+joiners is admitted in several views."""
 JOINERS_PER_WINDOW = 1000
-"""So many joiners extend the wait for the next by one ``batch_idle_window``: seeds fall behind unevenly."""
+"""Each time this many joiners arrive, the wait for the next one grows by one ``batch_idle_window``, because
+seeds fall behind unevenly."""
 
 
 class Intake:

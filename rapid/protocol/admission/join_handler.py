@@ -152,8 +152,7 @@ class JoinHandler:
         *,
         observed: bool,
     ) -> None:
-        """Tell a joiner the outcome. Its first observer sends the snapshot, and the others that it was
-        admitted."""
+        """Tell a joiner whether the new view admits it. Only its first observer sends the view itself."""
         if before is not None and before.has_seat(joiner):
             return  # it has voted on this configuration, or learns it like any member
         endpoint = joiner.endpoint
@@ -257,7 +256,7 @@ class JoinHandler:
             self._serve_as_observer(request, token, now)
 
     def _serve_as_observer(self, request: ObserveRequest, token: Hashable | None, now: float) -> None:
-        """Probe a joiner; or, if this member has reached it, report it for the observer that delegates."""
+        """Probe a joiner, or report a verified one on behalf of an observer that cannot connect to it."""
         assert self._epoch is not None, "only a member observes"
         epoch, member, sender = self._epoch, request.member, request.sender
         if not request.delegates:

@@ -212,7 +212,7 @@ class JoinerProbes:
 
     @property
     def verified(self) -> Sequence[Verified]:
-        """A step for each verified joiner, to report it again in a new epoch."""
+        """A ``Verified`` step for each verified joiner, so that it is reported again in a new epoch."""
         return [Verified(joiner) for joiner in self._joiners.values() if joiner.reached]
 
     def wake(self, now: float) -> Sequence[Step]:

@@ -23,7 +23,7 @@ class _Result:
 
 
 class Reexamination:
-    """Tells an evicted process whether this member, as its observer, would report it again.
+    """Tells an evicted process whether it would pass this member's health check after its return.
 
     Admission cannot tell: a joiner is admitted by its future subjects, which may have no health check.
     """
@@ -43,6 +43,6 @@ class Reexamination:
         return result.passed
 
     def on_health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool) -> None:
-        """Take the result of a check."""
+        """Record the result of an evicted process's health check."""
         if (endpoint, node_id) in self._results:
             self._results[endpoint, node_id] = _Result(passed)

@@ -13,7 +13,7 @@ from rapid.settings import Settings
 def mismatch(
     request: JoinRequest, settings: Settings, cluster_id: ClusterId | None
 ) -> tuple[str, object, object] | None:
-    """Return the first thing that a joiner and this cluster disagree on, with their values, or None."""
+    """Return the first setting in which a joiner differs, as (name, its value, ours), or None."""
     for name, theirs, ours in (
         ("protocol version", request.protocol, PROTOCOL_VERSION),
         ("k", request.k, settings.k),

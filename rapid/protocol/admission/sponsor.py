@@ -42,7 +42,7 @@ class Sponsor:
         self._roots_at = inf
         self.verified: list[Member] = []
         self.unannounced: list[Member] = []
-        """The joiners of which the caller has yet to tell the collector."""
+        """The joiners that the caller has yet to announce to the collector."""
 
     @property
     def due(self) -> float:
@@ -77,7 +77,7 @@ class Sponsor:
                 self._probe(entry, now)
 
     def on_report(self, joiners: Sequence[Member], checked: bool, sponsor: Entry, now: float) -> None:
-        """Record the joiners that a sponsor has reached. One that is a seed too brings its own."""
+        """Record the joiners that a sponsor has reached. A sponsor that is also a seed may add its own."""
         for joiner in joiners:
             entry = self.cohort.at(joiner.endpoint) or self._add(joiner, None)
             # another node id: a newer process has asked from that address

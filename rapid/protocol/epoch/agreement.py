@@ -1,4 +1,17 @@
-"""The agreement on one cut: proposals, the fast round, and the classic rounds after it."""
+"""The agreement on one cut: proposals, the fast round, and the timing of the classic rounds.
+
+``rapid/consensus/`` makes a decision safe, but has no timers. If the votes are split or too many voters have
+failed, the fast round never ends, so some voter must start a classic round. If every voter did so after the
+same timeout, the coordinators would keep interrupting each other. So the voters take turns in ring order,
+with growing delays, and begin as soon as the fast round cannot succeed. This order affects only speed, and
+not correctness.
+
+A slow decision can interrupt exclusive work, because a voter stops granting leases once it has voted. So
+while leases are in use, classic rounds start after a small fraction of the lease duration. Among up to
+``DIRECT_LIMIT`` voters, the coordinator then also contacts each voter directly, because gossip finds few
+routes if many have failed unnoticed. Beyond ``full_mesh_limit``, voters abstain from a fast round for which
+too few are left, and so grant leases until the second half of the classic round.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +41,7 @@ ROUNDS_AHEAD = 1 << 24
 PROPOSALS = 1024
 """The maximum number of proposals accepted from peers. It doubles for those that a coordinator has picked."""
 PROPOSALS_ROOM = 64 * 1024 * 1024
-"""The memory budget for proposals, in bytes. It doubles in the same way."""
+"""The memory budget for proposals, in bytes. It doubles for those that a coordinator has picked."""
 DOUBLINGS = 4
 """The maximum number of times that the delay before this member's next round doubles."""
 STAGGERED_COORDINATORS = 8
@@ -36,7 +49,8 @@ STAGGERED_COORDINATORS = 8
 HOLD_UP = 0.02
 """The fraction of a lease for which an undecided fast round may hold up renewals, for each hop of a vote."""
 CLASSIC_HOLD_UP = 0.2
-"""The same for the first classic round, whose coordinator may fail: two of a lease's ten round trips."""
+"""The fraction of a lease for which the first classic round may hold up renewals, since its coordinator may
+fail. It allows for two round trips of a tenth of a lease each."""
 DIRECT_LIMIT = 64
 """The most voters to which a coordinator sends its round directly. More connections would delay it."""
 
@@ -98,15 +112,15 @@ class Agreement:
 
     @property
     def led(self) -> list[Endpoint]:
-        """The voters that have had a round directly from this member, and so get the decision from it too."""
+        """The voters to which this coordinator has sent a round directly. It also sends them the decision."""
         voters = self._configuration.voters if self._leads else ()
         return [voter for index, voter in enumerate(voters) if index != self.instance.me]
 
     def propose(self, cut: Cut, now: float) -> None:
         """Propose this cut, and vote for it in the fast round.
 
-        Many voters abstain if too few are left for that round. Their votes would only hold up leases during
-        the first half of the classic round.
+        Beyond ``full_mesh_limit``, a voter abstains if too few voters are left for that round. Its vote would
+        only hold up leases during the first half of the classic round.
         """
         self.proposal = cut
         self._removed_voters = self._configuration.count_voters(removal.endpoint for removal in cut.removed)
@@ -161,12 +175,12 @@ class Agreement:
         return began
 
     def on_flood(self, now: float) -> None:
-        """Start the timeout of the fast round, whose votes all members get from now on."""
+        """Start the fast round's timeout when the convergecast ends, as all voters now see the votes."""
         if self.proposals:
             self._schedule_round(now)
 
     def respond(self, now: float) -> None:
-        """Broadcast this member's statements in response to those that have arrived."""
+        """Gossip this member's promises and votes in response to the statements that it has received."""
         self._broadcast_pending(now)
 
     def wake(self, now: float) -> bool:
@@ -183,8 +197,7 @@ class Agreement:
         return True
 
     def skip_lost_fast_round(self, now: float) -> None:
-        """Start a classic round early when split votes or failed members keep the fast round from a
-        decision."""
+        """Start a classic round early if split votes or failed voters make the fast round hopeless."""
         instance = self.instance
         if not self.proposals or instance.decided is not None or self._rounds != 0 or instance.me is None:
             return
@@ -222,7 +235,7 @@ class Agreement:
         self._schedule_round(now)
 
     def _broadcast_pending(self, now: float) -> None:
-        """Gossip the pending statements of the instance."""
+        """Gossip this member's new consensus statements, and reschedule its classic round."""
         pending, self.instance.pending_messages = self.instance.pending_messages, []
         for statement in pending:
             if statement.rank == FAST or self._keep_rank(statement.rank):
@@ -279,8 +292,8 @@ class Agreement:
     def _hurry_round(self, now: float) -> None:
         """Start the first two classic rounds soon while leases are used: no voter grants one after its vote.
 
-        A round may be waiting for a voter whose failure nobody has noticed. So only those that have voted
-        take turns.
+        A round may be waiting for a voter whose failure nobody has noticed. So only the voters that have
+        voted take turns as coordinator.
         """
         instance, lease, rank = self.instance, self._lease, self.instance.promised
         self._hurry_at = inf

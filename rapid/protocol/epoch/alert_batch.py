@@ -16,9 +16,9 @@ SERIES = 6
 class AlertBatch:
     """Collects alerts until none was added for ``batch_idle_window``, and for ``batch_max_delay`` at most.
 
-    That wait is for the rest of a wave. Without any sign of one, it is only ``join_idle_window``. The signs
-    are a second alert, a failure, and a view that other members have just changed. ``began`` is the time of
-    that view.
+    That wait lets a wave of changes share one view. A single join, leave or update waits only for
+    ``join_idle_window``, unless other members have just changed the view. ``began`` is the time at which the
+    current view was installed.
     """
 
     def __init__(self, settings: Settings, *, began: float = -inf) -> None:
@@ -35,7 +35,7 @@ class AlertBatch:
         return len(self._alerts)
 
     def follow(self, previous: AlertBatch, cut: Cut, now: float) -> None:
-        """Record the cut behind this view. A member that waits for each of its changes is not a wave."""
+        """Record the cut behind this view, so that one member's consecutive changes skip the long wait."""
         self._series = previous._series + 1 if now < previous._single_from else 1
         changed = [one.endpoint for group in (cut.joined, cut.updated, cut.removed) for one in group]
         if len(changed) == 1 and self._series <= SERIES:
@@ -44,7 +44,8 @@ class AlertBatch:
     def add(self, alert: Alert, now: float, *, has_waited: bool = False) -> None:
         """Add an alert, and restart the idle window that suits the batch.
 
-        An alert ``has_waited`` in the previous epoch, or during retries that have shown no other failure.
+        ``has_waited`` shortens the window. The alert has then already waited in the previous epoch, or during
+        retries that have shown no other failure.
         """
         self._alerts.append(alert)
         if len(self._alerts) == 1:

@@ -79,7 +79,10 @@ def notified(configuration: Configuration, cut: Cut, me: Endpoint) -> list[Endpo
 
 
 def handing_over(configuration: Configuration, cut: Cut, me: Endpoint) -> Sequence[Endpoint]:
-    """Return the other side of a cut that replaces all voters: each notifies the heirs, which confirm it."""
+    """Return the members to notify of a cut that replaces all voters.
+
+    The old voters notify the newly promoted voters, and those confirm the decision to the old ones.
+    """
     heirs = list_heirs(configuration, cut)
     if me in heirs:
         return configuration.voters

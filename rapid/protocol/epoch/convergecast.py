@@ -1,4 +1,22 @@
-"""The first phase of an epoch's gossip in a large cluster: entries are collected along a tree."""
+"""Collects an epoch's alerts and votes along a tree, so that a large cluster need not flood them.
+
+Flooding works whichever members have failed, but costs each member about 40 messages per view change. A fixed
+tree is cheap, but one failed member would cut off a whole branch. So if all members vote, they first try a
+tree of existing probe connections, repair it if the change stalls, and flood only as a last resort:
+
+1. Alerts travel up the tree to its *root*, the first voter in the order of ring 0 that is not reported.
+2. The root proposes a cut. Members forward the proposal together with its alerts, from which each member's
+   own cut detector arrives at the same cut. Only the proposal of a crowd travels without alerts.
+3. The votes of the fast round travel up the same tree. The decision follows the same route as the proposal,
+   and additional routes if many members have failed.
+
+A flood multiplies the load, and only the root can tell whether the change still advances. So the root decides
+on it: after twice ``fast_round_timeout`` without progress, or after an eighth of a lease if leases wait for
+the votes. The root's observers, its *watchers*, flood if it falls silent, and the observers of a reported
+watcher take its place. Other members wait twelve times as long, unless they doubt the quorum. A keeper floods
+the votes immediately if over a quarter of the voters have ignored its queries, because leases would expire
+before a hopeless round stalls.
+"""
 
 from __future__ import annotations
 
@@ -23,28 +41,25 @@ from rapid.protocol.outputs import Flooded
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
 FEW_VOTES = 100
-"""The votes of less than one in so many voters take no detour. The fast round can spare a quarter."""
+"""Votes take a detour only if they come from at least one in this many voters. The fast round can spare a
+quarter of the votes."""
 STALL = 0.125
 """The fraction of a lease for which the votes may stall while leases are used: none is granted meanwhile."""
 UNTOLD = 0.001
-"""The accepted chance that a cut removes all who would tell some member of it. A probe then tells it."""
+"""The accepted probability that a cut removes all members that would send some member the decision. That
+member then learns of the decision from a probe."""
 
 
 class Convergecast:
     """Sends alerts and fast votes to one parent only, until they have met at the root.
 
-    The root is the first member to have all alerts. Its proposal spreads along the overlay together with the
-    alerts behind it, so that each member proposes the same cut by itself. The votes go to the root in the
-    same way. A member thus sends a few messages per change, where flooding takes several rounds.
-
     The tree repairs itself. A member sends its entries on a *detour*, to another subject, when a stream has
     failed or the change takes long. The root asks for the reports that it lacks (:class:`Inquiry`), and gets
     them directly.
 
-    Only the root can tell whether the change still advances, so only the root and its *watchers* time out.
-    They wait for as long as the root tells them that it waits too. The gossip then floods all entries, and
-    ``flooded`` is called. A second proposal, a classic round, a write, a check of the quorum or a peer's
-    flood has that effect at once.
+    The watchers wait for as long as the root tells them that it is waiting too. After a timeout the gossip
+    floods all entries, and ``flooded`` is called. A second proposal, a classic round, a write, a check of the
+    quorum or a peer's flood has that effect immediately.
     """
 
     def __init__(
@@ -70,7 +85,7 @@ class Convergecast:
         self._delayed_since = inf
         self._parent: Endpoint | None = None
         self._asker: Endpoint | None = None
-        """The root, from its request until its proposal. It is the parent meanwhile."""
+        """The root, if it has asked this member for a report. It is the parent until its proposal arrives."""
         self._route: tuple[Endpoint, list[Endpoint]] | None = None
         """The root and the candidates for which ``_parent`` was chosen."""
         self._sent = 0
@@ -125,7 +140,11 @@ class Convergecast:
         return until if until > now else inf
 
     def list_followers(self, cut: Cut) -> list[Endpoint]:
-        """Return the subjects that got the proposal from here, if the decision need reach no others."""
+        """Return the members that got the proposal from this one, and so get the decision from it too.
+
+        While leases wait, the root adds its watchers. The list is empty if those routes may not reach
+        everybody. The caller then uses the gossip's neighbours.
+        """
         size = self._configuration.size
         is_enough = size * (len(cut.removed) / size) ** PROPOSAL_FANOUT < UNTOLD
         is_intact = self.is_active and len(self.informed) == PROPOSAL_FANOUT
@@ -133,7 +152,7 @@ class Convergecast:
         return sorted(self.informed.union(watchers)) if is_enough and is_intact else []
 
     def on_batch(self, batch: GossipBatch, now: float) -> None:
-        """Handle a peer's batch before its entries."""
+        """Note whether a peer's batch shows a flood or a living root, before its entries are merged."""
         if not batch.collected:
             self._flood("peer", now)
         elif self.is_active and batch.sender == self._root:
@@ -151,7 +170,7 @@ class Convergecast:
             self.due = min(self.due, self._repair_at)
 
     def on_quorum_check(self, now: float) -> None:
-        """Handle that this member sends its full state, which makes the receiver flood."""
+        """Start to flood, because the quorum check sends the full state, which makes its receiver flood."""
         self._flood("quorum_check", now)
 
     def on_voters_silent(self, now: float) -> None:
@@ -187,7 +206,7 @@ class Convergecast:
         self.due = self._next_timer
 
     def _take(self, entry: GossipEntry, source: Endpoint | None, now: float) -> None:
-        """Schedule a new entry of the gossip."""
+        """Route a new gossip entry along the tree, or start to flood if the tree cannot carry it."""
         if isinstance(entry, Cut) and self._proposed is None:
             self._take_proposal(entry, source, now)
         elif isinstance(entry, Alert) or (isinstance(entry, Vote) and entry.rank == FAST):
@@ -228,7 +247,7 @@ class Convergecast:
         self.due = min(self.due, self._next_timer)
 
     def _begin_phase(self, now: float) -> None:
-        """Start the timeout of the alerts, or that of the votes."""
+        """Start the timeout for collecting the alerts, or for collecting the votes."""
         self._began = self._advanced = now
         self._ends_at, self._detours = self._deadline(now), 0
         wait = self._timeout * self._delays.patience(now) if self.follows else self._silence
@@ -239,7 +258,7 @@ class Convergecast:
         return min(self._send_at, self._ends_at, self._repair_at, self._inquiry.due)
 
     def _is_needed(self, entry: Alert | Vote) -> bool:
-        """Return whether the root may lack this entry. It gets the alerts behind a proposal with it."""
+        """Return whether the root may lack this entry. It has the alerts behind its own proposal."""
         return isinstance(entry, Vote) or entry.subject.endpoint not in (self._proposed or ())
 
     def _deadline(self, now: float) -> float:
@@ -256,11 +275,11 @@ class Convergecast:
 
     @property
     def _latest(self) -> float:
-        """When any member floods, since the root and all its watchers may be out of reach."""
+        """When any member floods, since the root and all its watchers may be unreachable."""
         return self._began + MAX_PATIENCE * self._timeout
 
     def _time_out(self, root: Endpoint, now: float) -> bool:
-        """Flood if that is up to this member, and return whether it is."""
+        """Start to flood if this member is responsible for the timeout, and return whether it floods."""
         is_root = root == self._context.me
         if not (is_root or self._may_give_up(root, now)):
             self._ends_at = now + self._timeout / 2  # another voter may become the root
@@ -296,7 +315,7 @@ class Convergecast:
 
     @property
     def _carries_much(self) -> bool:
-        """Whether the change may hang on this member's entries: on any report, or on many votes."""
+        """Whether this member's entries are worth a detour: any alerts before the proposal, or many votes."""
         votes = sum(entry.voters.bit_count() for entry in self._entries if isinstance(entry, Vote))
         return self._proposed is None or FEW_VOTES * votes >= self._configuration.voter_count
 

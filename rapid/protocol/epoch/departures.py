@@ -21,8 +21,9 @@ reports then stay below the high watermark until the failures are known."""
 class Departures:
     """Delays a cut in which voters depart until a majority of the staying voters has been heard from.
 
-    The departing voters help to agree on the cut, so the decision does not prove that. A staying voter that
-    has failed is reported meanwhile, and the same cut removes it. ``due`` is the next time to :meth:`wake`.
+    The departing voters help to decide the cut, so the decision does not prove that the others form a quorum.
+    If a staying voter has failed, it is reported during the wait, and the same cut removes it. ``due`` is the
+    next time to :meth:`wake`.
 
     If no voter stays, the cut waits for the *heir* that it promotes. ``silent_heirs`` have missed a probe, so
     the next cut should choose another one.
@@ -73,7 +74,7 @@ class Departures:
         return not self._awaited
 
     def pass_over_heirs(self, now: float) -> bool:
-        """Add the heirs that have missed a probe to ``silent_heirs``, and return whether any is new."""
+        """Add future voters that have missed a probe to ``silent_heirs``; return whether any is new."""
         if now < self.due or not self._repeats:
             return False
         silent = set(self._heirs).intersection(self._awaited) - self.silent_heirs
@@ -91,7 +92,7 @@ class Departures:
         return self._awaited
 
     def _follow(self, cut: Cut, now: float) -> None:
-        """Ask anew if the cut has changed. A voter that answered before a long wait may have failed since."""
+        """Probe the voters again if the cut has changed after a long wait, in which they may have failed."""
         if cut.removed != self._removed and now > self._heard_since + self._settings.probe_timeout / 2:
             self._heard, self._heard_since, self._repeats, self.due = {self._me}, now, 0, now
         heirs = list_heirs(self._configuration, cut)

@@ -1,4 +1,14 @@
-"""One epoch: the time from the installation of a configuration to the agreement on the next one."""
+"""One epoch: the time from the installation of a configuration to the agreement on the next one.
+
+An alert or a vote means something only in one configuration, because the next one has other observers and
+voters. State that survived a view change could remove a healthy member, or count a vote twice. Clearing it
+field by field would be easy to get wrong. So one ``Epoch`` owns all alerts, votes and timers of a
+configuration, and the node replaces the whole object.
+
+There is one exception. If every view restarted failure detection, frequent routine views, such as those of a
+schedule, could keep a dead member in the cluster forever. So after a routine view, observers repeat their
+reports and the timeouts keep running (``Epoch.inherit``).
+"""
 
 from __future__ import annotations
 
@@ -49,7 +59,8 @@ NAMED_VOTERS = 20
 OWN_JOINERS = 1 << 15
 """The maximum number of joiners and updates that this member reports in one epoch."""
 JOINERS_WITHOUT_QUORUM = 256
-"""The same limit without a quorum, when nobody is admitted and each restart adds a joiner."""
+"""The limit that replaces ``OWN_JOINERS`` without a quorum, when nobody is admitted and each restart adds a
+joiner."""
 
 
 class Epoch:
@@ -140,7 +151,7 @@ class Epoch:
         self._timers = self._list_timers()
 
     def _list_timers(self) -> list[Timed]:
-        """Return everything that :meth:`wake` serves."""
+        """Return all components whose deadlines :meth:`wake` handles."""
         parts = self.batch, self.gossip, self.agreement, self._quorum_check, self._reinforcement, self._writes
         optional = self._sweep, self._convergecast, self._inquiry, self._resumption
         return [self._next_step, *parts, *self._proposer.timers, *filter(None, optional)]
@@ -176,7 +187,7 @@ class Epoch:
 
     @property
     def due(self) -> float:
-        """When to call :meth:`wake`. A backlog goes first, or other steps would act on a part of it."""
+        """When to call :meth:`wake`. A backlog of alerts goes first, or other steps would see only a part."""
         return self._next_step.due if self._backlog else earliest(self._timers)
 
     @property
@@ -201,7 +212,7 @@ class Epoch:
 
     @property
     def cluster_ended(self) -> bool:
-        """See :attr:`QuorumCheck.cluster_ended`."""
+        """Whether so many voters have ended that this undecided epoch can never have a quorum again."""
         return self._quorum_check.cluster_ended and self.decided is None
 
     @property
@@ -214,7 +225,10 @@ class Epoch:
         self._quorum_check.await_majority(now)
 
     def resume(self, stored: DurableState, now: float) -> None:
-        """Continue from a state file. The others may have removed this member meanwhile, or be about to."""
+        """Restore this voter's promise and vote from its state file, and announce its restart.
+
+        The others may have removed it meanwhile, so the quorum counts as lost until a majority answers.
+        """
         self.agreement.restore(stored, now)
         self.await_majority(now)
         self._resumption = Resumption(self._context)
@@ -350,7 +364,7 @@ class Epoch:
             self._evaluate(now)
 
     def on_ack(self, peer: Endpoint, node_id: NodeId, now: float) -> None:
-        """A process has answered a probe."""
+        """Handle the answer to a probe: withdraw outdated reports, and stop waiting for the peer."""
         for subject in self._own.list_reported():
             # withdrawn one by one, the reports of an outage would single out the last subject
             if self._links.may_be_stalled(subject, now):
@@ -365,12 +379,12 @@ class Epoch:
             self._report_sweep(peer, now)
 
     def on_voters_silent(self, now: float) -> None:
-        """Handle that too few voters for a fast round answer this member's queries for leases."""
+        """Flood the votes, because too few voters for a fast round answer this keeper's lease queries."""
         if self._convergecast is not None:
             self._convergecast.on_voters_silent(now)
 
     def on_send_failed(self, peer: Endpoint, now: float) -> None:
-        """The stream to this peer has failed."""
+        """Let the convergecast repair its tree, because the stream to this peer has failed."""
         if self._convergecast is not None:
             self._convergecast.on_send_failed(peer, now)
 
@@ -381,17 +395,17 @@ class Epoch:
             self._review(peer, now)
 
     def on_outsider_ack(self, peer: Endpoint, node_id: NodeId, number: int, now: float) -> None:
-        """A process that is not in this cluster has answered the probe with this number."""
+        """Handle the answer of a process outside this cluster, which may have taken a voter's address."""
         self._quorum_check.on_replaced(peer, node_id, number, now)
 
     def on_ended(self, node_ids: Container[NodeId]) -> None:
-        """These processes have ended for good."""
+        """Tell the quorum check that these processes have provably ended."""
         self._quorum_check.on_ended(node_ids)
 
     def on_member_ack(self, peer: Endpoint, quorum_lost: bool, now: float) -> None:
-        """A member of this epoch has answered a probe.
+        """Count a member's answer to a probe for the pending proposal and for the quorum check.
 
-        A non-voter learns from these whether the voters have their quorum.
+        A non-voter learns from ``quorum_lost`` whether the voters have their quorum.
         """
         if self._proposer.on_heard(peer, now):
             self._evaluate(now)
@@ -404,7 +418,18 @@ class Epoch:
             self._quorum_check.on_told(peer, now, lost=quorum_lost)
 
     def wake(self, now: float) -> Sequence[Member]:
-        """Run all timers that are due. Return the unstable joiners that this member must probe."""
+        """Run all timers that are due. Return the unstable joiners that this member must probe.
+
+        Three orders matter:
+
+        - This member's own alerts come first, so that the steps after them judge a cut that includes them.
+        - The steps that may propose precede ``Agreement.wake``. A voter that has started a classic round can
+          no longer vote in the fast round.
+        - Gossip is sent last, so that the new entries of this call can share a batch. The convergecast
+          precedes the gossip, which it makes due when it starts a flood.
+
+        If any other step makes an earlier one due, ``due`` asks for another call.
+        """
         if now >= self.batch.due:
             self._send_batch(now)
         elif now >= self._next_step.due:
@@ -429,7 +454,7 @@ class Epoch:
         self._inquire(now)
         if self._resumption is not None:
             self._resumption.wake(self.configuration, now)
-        if not self._backlog:  # the other voters would propose a part of it
+        if not self._backlog:  # the other voters would propose a part of the backlog
             if self._convergecast is not None:
                 self._convergecast.wake(now)
             self.gossip.wake(now)
@@ -486,7 +511,7 @@ class Epoch:
                     self._alerted(self.configuration, report)
 
     def _evaluate(self, now: float) -> None:
-        """Propose a cut when no subject is unstable; otherwise watch those that are."""
+        """Propose a cut if one is ready, and update the timers of the unstable subjects and of the sweep."""
         if self.detector.empty or self.decided is not None or not self.votes or self._next_step.is_running:
             return
         if self._proposer.may_propose:
@@ -535,7 +560,7 @@ class Epoch:
         return joiners
 
     def _objects(self, reports: SubjectReports, now: float) -> bool:
-        """Return whether the network explains the reports: it is noisy, and the subject is no worse here."""
+        """Return whether to object to a subject's reports, because a bad network explains them."""
         subject = reports.subject.endpoint
         if not self._all_object or not reports.removes or reports.leaving:
             return False

@@ -124,11 +124,11 @@ class Gossip:
         return [entry for entry, _ in self._log if isinstance(entry, Alert)]
 
     def send_collected(self, entries: Sequence[GossipEntry], targets: Sequence[Endpoint]) -> None:
-        """Send diverted entries in one batch."""
+        """Send entries along the convergecast's tree, in one batch."""
         self.send_now(entries, targets, collected=True)
 
     def send_empty(self, targets: Sequence[Endpoint]) -> None:
-        """Send a batch without entries, which only says that this member still diverts them."""
+        """Send an empty batch, which tells the targets that this member still uses the convergecast."""
         batch = self._new_batch()
         batch.collected = True
         for target in targets:
@@ -137,7 +137,7 @@ class Gossip:
     def send_now(
         self, entries: Sequence[GossipEntry], targets: Sequence[Endpoint], *, collected: bool = False
     ) -> None:
-        """Send some entries of the log in one batch. ``collected`` marks them as diverted."""
+        """Send some entries immediately, in one batch. ``collected`` marks a batch of the convergecast."""
         if (batch := self._batch([(entry, None) for entry in entries])) is not None:
             batch.collected = collected
             for target in targets:
@@ -149,7 +149,7 @@ class Gossip:
         self._choose_neighbours()
 
     def trust(self, neighbour: Endpoint, now: float) -> None:
-        """Use a neighbour that answers again, and send it what it has missed."""
+        """Use an avoided neighbour again because it answers, and send it the entries that it has missed."""
         if neighbour in self._avoided:
             self._avoided.discard(neighbour)
             self._choose_neighbours()

@@ -52,13 +52,13 @@ class Inquiry:
             self.due = max(self._batched_at, now) + delays.lag(now) + delays.queueing
 
     def ask(self, gossip: Gossip) -> None:
-        """Send the requests that are due."""
+        """Ask the observers of failing members for the reports that have not arrived."""
         for observer, alerts in self._list_requests().items():
             self._context.stats["reports_requested"] += len(alerts)
             gossip.send_collected(alerts, [observer])
 
     def _list_requests(self) -> dict[Endpoint, list[Alert]]:
-        """Return the observers to ask now, each with an alert about the subjects in question."""
+        """Return the observers to ask now, each with one alert for each subject that it should probe."""
         detector = self._detector
         failing, skipped = set(detector.failing), {self._context.me, *detector.reported}
         requests: dict[Endpoint, list[Alert]] = {}

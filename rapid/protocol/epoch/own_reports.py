@@ -35,7 +35,7 @@ class OwnReports:
         self._earlier: Container[tuple[Endpoint, NodeId, Status]] = ()
 
     def inherit(self, previous: OwnReports) -> list[Report]:
-        """Follow an epoch with the same members, and return its reports of failures for repetition."""
+        """Continue from an epoch with the same members, and return its failure reports, to be repeated."""
         self._earlier = previous._irrevocable
         return list(previous._down.values())
 
@@ -44,7 +44,7 @@ class OwnReports:
         self._down[earlier.subject.endpoint].at = earlier.at
 
     def is_repeated(self, alert: Alert) -> bool:
-        """Return whether this joiner or leaver was reported in the previous epoch, in vain."""
+        """Return whether this member already reported this join or leave in the previous epoch."""
         return alert.status is not Status.UPDATED and (*process_of(alert), alert.status) in self._earlier
 
     def __len__(self) -> int:
@@ -95,7 +95,7 @@ class OwnReports:
         return report is not None and report.objected != 0
 
     def withdraw(self, subject: Member, objected: int = 0) -> Alert:
-        """Make the alert that withdraws the report of a member, or objects to others' on these rings."""
+        """Return an alert that withdraws this member's report, and objects on the rings in ``objected``."""
         report = self._down.setdefault(subject.endpoint, Report(subject))
         rings, report.rings, report.objected = report.rings | objected, 0, objected
         withdrawn = report.revision + 1
@@ -103,7 +103,7 @@ class OwnReports:
         return Alert(self._me, subject, Status.WITHDRAWN, rings, AlertReason.UNSTATED, withdrawn)
 
     def adopt(self, alert: Alert, rings: int) -> None:
-        """Take over a report on this member's rings that it has made before a restart."""
+        """Record a report that this member made before its restart, and that gossip has now brought back."""
         report = self._down.setdefault(alert.subject.endpoint, Report(alert.subject))
         if report.revision <= alert.revision < REVISION_LIMIT // 2:
             report.revision = alert.revision + alert.withdraws

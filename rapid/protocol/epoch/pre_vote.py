@@ -19,8 +19,10 @@ from rapid.protocol.epoch.timer import Timer
 class PreVote:
     """Finds out whether this voter is still with a majority when members fall silent.
 
-    In an even split, each half may overlook a member of the other one, and vote to remove the rest. Votes do
-    not expire, so that removal would take effect after the repair.
+    In a split into equal halves, a member observes only some of the other half. Its own half could vote to
+    remove just those members. Votes do not expire, so that removal would take effect after the repair. A
+    voter therefore proposes to remove a silent member only if it has heard from a majority since the silence
+    began.
 
     - A voter in a full mesh checks whenever a member falls silent. Mostly its other subjects have just
       answered, and are enough. Otherwise it probes the remaining voters.
@@ -54,7 +56,7 @@ class PreVote:
 
     @property
     def unheard(self) -> list[Endpoint]:
-        """The voters that have not been heard from since then."""
+        """The voters that have not been heard from since the check began."""
         return [voter for voter in self._configuration.voters if voter not in self._heard]
 
     def permits(self, silent: Collection[Endpoint]) -> bool:
@@ -65,7 +67,7 @@ class PreVote:
         return view.count_voters(reached) >= classic_quorum(view.voter_count)
 
     def detect_split(self, silent: Collection[Endpoint], now: float) -> None:
-        """Take it for the end of an outage if the staying members report half of the voters between them.
+        """Start the grace period of an outage if the removed and the reported voters leave no majority.
 
         A split can end before the check is overdue. The first message from the other half then completes the
         majority, although its sender is reported too. One grace period in an epoch bounds the delay.

@@ -1,4 +1,8 @@
-"""Decides when a voter proposes its cut. The fast round succeeds only if most propose the same one."""
+"""Decides when a voter proposes its cut. The fast round succeeds only if most propose the same one.
+
+A voter has one vote in the fast round. If it proposed as soon as its detector had a cut, requests that are
+still on their way would give other voters a different cut, and force a slow classic round.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +84,7 @@ class Proposer:
 
     @property
     def may_propose(self) -> bool:
-        """Whether this voter has not proposed yet, and waits for nothing that is on its way."""
+        """Whether this voter may propose now: it has not yet, and waits for no delay and no root."""
         if self._agreement.proposal is not None or self._delay.is_running:
             return False
         # it may have only a part of the root's alerts, since a large batch arrives in pieces
@@ -100,7 +104,7 @@ class Proposer:
             self._delay.due = now + VOTER_WAIT * self._settings.gossip_interval
 
     def on_collected(self, now: float, *, has_proposal: bool, has_news: bool) -> None:
-        """Follow a batch of the convergecast: its alerts prolong the delay, and a proposal ends it."""
+        """Handle a convergecast batch: new alerts prolong the proposal's delay, and a proposal ends it."""
         if self._convergecast is None:
             return
         if has_proposal or self._agreement.proposals:
@@ -109,7 +113,7 @@ class Proposer:
             self._delay.due = self._convergecast.delay_proposal(now)
 
     def on_proposals(self) -> Sequence[Member]:
-        """Follow the first proposal that admits a crowd. Return its joiners if it is new."""
+        """Adopt the first proposal that admits a crowd, and return its joiners, the first time only."""
         for cut in self._agreement.proposals.values():
             if self._crowd is None and needs_no_alerts(len(cut.joined), self._configuration.level):
                 self._crowd = cut
@@ -118,12 +122,12 @@ class Proposer:
         return ()
 
     def on_flood(self, now: float) -> None:
-        """Stop leaving the proposal to the root."""
+        """Make this voter consider its own proposal, because the convergecast and its root are given up."""
         if not self._delay.is_running:
             self._delay.due = now
 
     def on_alert(self, alert: Alert, now: float) -> None:
-        """Handle an alert that the detector has just recorded."""
+        """Pass a new alert to the checks that can delay a proposal, and restart the routine timeout."""
         if alert.status in (Status.LEAVING, Status.UPDATED):
             subject = alert.subject.endpoint
             loses_vote = alert.status is Status.LEAVING or not alert.subject.votes
@@ -138,7 +142,7 @@ class Proposer:
         return self.departures.on_heard(member) | self.pre_vote.on_heard([member], now)
 
     def on_write(self, now: float) -> None:
-        """Handle a write that the detector has just recorded."""
+        """Delay the proposal briefly after the first write of an agreed value, so that others can join it."""
         is_first = len(self._detector.routine.writes) == 1
         if is_first and not self._delay.is_running and self._configuration.size > 1:
             # schedules write at the same instant; voters that wait for all of them propose the same cut
@@ -146,11 +150,11 @@ class Proposer:
         self._restart_routine_timeout(now)
 
     def end_delay(self, now: float) -> bool:
-        """End the delay of the proposal, or the wait for a silent heir, if it is time to."""
+        """Return whether the proposal's delay, or the wait for a silent voter-to-be, has just ended."""
         return self._delay.fires(now) | self.departures.pass_over_heirs(now)
 
     def release_routine_changes(self, now: float) -> bool:
-        """Let the updates and writes pass the unstable subjects, if it is time to."""
+        """Let updates and writes bypass unstable subjects after their timeout; return whether it fired."""
         if not self._routine_timeout.fires(now):
             return False
         if self._convergecast is not None and self._convergecast.follows:
@@ -168,7 +172,7 @@ class Proposer:
             self._joiner_timeout.due = now + self._settings.batch_max_delay
 
     def expire_joiners(self, now: float) -> bool:
-        """Stop waiting for unstable joiners, if it is time to. They join with a later view."""
+        """Ignore the unstable joiners after their timeout, and return whether it fired. They join later."""
         if not self._joiner_timeout.fires(now):
             return False
         for reports in self._detector.unstable:

@@ -129,7 +129,7 @@ class QuorumCheck:
         self._reschedule()
 
     def on_ended(self, node_ids: Container[NodeId]) -> None:
-        """Handle the proof that these processes have ended for good."""
+        """Record that these processes have provably ended, and check whether the cluster has ended too."""
         self._roll.record_ended(node_ids)
         self._follow_roll_call()
 
@@ -174,7 +174,7 @@ class QuorumCheck:
             self._reschedule()
 
     def on_told(self, peer: Endpoint, now: float, *, lost: bool) -> None:
-        """A peer has told this non-voter whether it has a quorum. Its recovery ends the backoff here."""
+        """Record whether a peer of this non-voter has a quorum. If the peer regains it, check again soon."""
         if lost:
             self._doubters.add(peer)
             self.doubt(now)
@@ -196,13 +196,13 @@ class QuorumCheck:
         self._reschedule()
 
     def confirm(self, now: float) -> None:
-        """A majority has answered another member on behalf of this one, so the next timeout starts now."""
+        """Count the quorum as present, because a majority has granted this non-voter a lease."""
         if self._review_at < inf and not (self.awaits_majority or self.cluster_ended):
             self._set_review(self._continue_check(now), lost=False)
             self._reschedule()
 
     def on_leased(self) -> None:
-        """Count a voter's lease as an answer. After a repair, its old reports may keep it from asking."""
+        """Count this voter's lease as proof of a quorum. Its old reports may keep it from asking voters."""
         self._was_leased = self._review_at < inf
 
     def classic_round(self, now: float) -> None:
@@ -211,7 +211,7 @@ class QuorumCheck:
         self._reschedule()
 
     def on_heard(self, endpoint: Endpoint, now: float) -> None:
-        """A message has arrived from this member."""
+        """Count a message from this member as an answer, which may complete an awaited majority."""
         was_asked = self.silent.pop(endpoint, None) is not None
         # a non-voter asks few, so late answers count too; but they are too old to restore a quorum
         self._sync.on_heard(endpoint, was_asked=was_asked and not (self.lost or self._votes))
@@ -219,13 +219,13 @@ class QuorumCheck:
             self._reached_majority(now)
 
     def on_answered(self, voter: Endpoint) -> None:
-        """A member of this epoch has answered a probe of this voter, so the link works both ways."""
+        """Record that a voter has answered this voter's probe, which shows that the link works both ways."""
         self.silent.pop(voter, None)
         if self._proposal is not None and self._configuration.votes(voter):
             self._answered.add(voter)
 
     def choose_sync_peer(self, detector: CutDetector, now: float) -> Endpoint | None:
-        """Draw the voter to exchange state with, if it is time to."""
+        """Return a random voter to exchange the epoch's state with, or None if no exchange is due."""
         if now < self._sync.due:
             return None
         # a majority can only be counted among all voters
@@ -239,7 +239,7 @@ class QuorumCheck:
         return drawn
 
     def choose_awaited(self, now: float) -> Sequence[Endpoint]:
-        """Draw the voters to probe, if a majority is awaited and it is time to."""
+        """Return a sample of voters to probe, if a majority is awaited and a probe is due."""
         if now < self._probe_at:
             return ()
         self._probe_at = now + self._probe_timeout
@@ -250,7 +250,7 @@ class QuorumCheck:
         return sample
 
     def update_verdict(self, now: float) -> None:
-        """Review the answers of the voters, if it is time to."""
+        """Decide from the voters' answers whether the quorum is lost, if a review is due."""
         if now < self._review_at:
             return
         expires = self._proposed_at + self._timeout
@@ -317,9 +317,9 @@ class QuorumCheck:
         return len(staying - self._answered) <= 1 < len(self._answered)
 
     def _continue_check(self, now: float) -> float:
-        """Return the time of the next review, now that the voters answer. The check ends when its cause has.
+        """Return the time of a non-voter's next review after the voters have answered; infinite to stop.
 
-        By then the voters have had a whole timeout to get this member's reports.
+        The check stops one timeout after the last doubt. By then the voters have this member's reports.
         """
         if now <= self._doubted_at + self._timeout:
             return now + self._timeout

@@ -65,7 +65,7 @@ class RandomSync:
         self.due = min(self.due, now + self._interval)
 
     def restart(self, now: float) -> None:
-        """End the backoff, because there is news."""
+        """Reset the backoff, and start to draw voters at the normal interval."""
         self._repeats = 0
         self.begin(now)
 
@@ -73,7 +73,7 @@ class RandomSync:
         self._repeats, self.due = 0, inf
 
     def on_heard(self, endpoint: Endpoint, *, was_asked: bool = False) -> None:
-        """Record a message from this member. It also counts if that ``was_asked`` in an earlier sample."""
+        """Count a member's message as an answer if it is in this sample, or ``was_asked`` earlier."""
         if was_asked or endpoint in self._drawn:
             self._drawn[endpoint] = True
             if self._votes:

@@ -14,7 +14,8 @@ from rapid.overlay.member import Endpoint
 UNOPPOSED = 2
 """The consecutive reviews without objections after which an unstable subject expires."""
 UNOPPOSED_IN_NOISE = 8
-"""The same in a noisy network, which delays objections and makes a few reports of anyone likely."""
+"""The reviews without objections after which a subject expires in a noisy network, which delays objections
+and makes a few reports of anyone likely."""
 REFUSAL_WAIT = 0.2
 """The fraction of the timeout for which a member that refuses connections stays unstable in a noisy network.
 Its other observers may not be refused for seconds, because their connections stall."""
@@ -94,7 +95,7 @@ class Reinforcement:
                 self._reschedule()
 
     def on_refusal(self, now: float) -> None:
-        """Handle a report of a refused connection. Further ones prolong the wait, as they may be related."""
+        """Restart the short wait after which unstable members that refuse connections expire under noise."""
         if self._measure_noise is not None:
             self._refused_at = now
             self._reschedule()

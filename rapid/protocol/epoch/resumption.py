@@ -1,4 +1,9 @@
-"""A process that resumes from a state file tells its observers, since its node id does not."""
+"""Tells the observers of a durable member that it has restarted from its state file.
+
+The process keeps its node id, so its observers cannot see the restart. It tells them with a marked probe.
+They then forget the probes that it missed while it was down, and withdraw their reports unless its removal
+has already been proposed.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +29,14 @@ class Resumption:
         self.due = inf
 
     def begin(self, configuration: Configuration, now: float) -> None:
-        """Start to tell the observers. A voter on its seat has none, and returns with new edges."""
+        """Start to notify the observers. A voter that only holds a seat has none."""
         me = self._context.me
         if me in configuration:
             self._untold = dict.fromkeys(one for one in configuration.observers(me) if one != me)
             self.due = now
 
     def on_heard(self, peer: Endpoint) -> None:
-        """Record an answer. It follows the first probe, which went first on that connection."""
+        """Stop notifying an observer that has answered. The marked probe was the first on its connection."""
         self._untold.pop(peer, None)
 
     def wake(self, configuration: Configuration, now: float) -> None:

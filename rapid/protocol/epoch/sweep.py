@@ -1,4 +1,4 @@
-"""Voters probe the members that the others cannot decide about (paper section 5)."""
+"""The sweep: voters directly probe the members whose observers may have failed too (paper section 5)."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Sweep:
 
     @property
     def has_just_confirmed(self) -> bool:
-        """Whether this round is the first to know that those carried over are still :attr:`unreachable`."""
+        """Whether this round has just confirmed that the previous epoch's unreachable members still are."""
         return self._rounds_to_confirm == 0
 
     def begin(self, reported: Sequence[Endpoint], now: float) -> None:

@@ -21,7 +21,7 @@ WRITES_ROOM = 32 * 1024 * 1024
 
 
 class Writes:
-    """Offers this member's writes, and validates those of others.
+    """Gossips this member's writes of agreed values, and validates the writes of other members.
 
     ``added`` is called with the time of each new write. ``due`` is the next time to :meth:`offer`.
     """
@@ -47,7 +47,7 @@ class Writes:
         self.due = self._not_before if context.writes else inf
 
     def schedule(self, now: float) -> None:
-        """Offer this member's pending writes as soon as the epoch is old enough."""
+        """Schedule the gossip of pending writes, at least ``batch_max_delay`` after the epoch began."""
         self.due = max(now, self._not_before)
 
     def offer(self, now: float) -> None:

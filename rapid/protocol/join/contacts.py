@@ -120,7 +120,10 @@ class Contacts:
 
     @property
     def stands_in(self) -> bool:
-        """Whether all earlier seeds refuse connections, and no seed can be in a living cluster."""
+        """Whether this process may found a cluster in place of the first seed.
+
+        All earlier seeds must refuse connections, and no seed may be in a living cluster.
+        """
         is_running = (seed for seed in self._discovered if self.answers.get(seed) is not Answer.CLOSED)
         return next(is_running, None) in self._own_addresses and self.answers.rule_out_members
 
@@ -170,17 +173,17 @@ class Contacts:
         self.on_discovered(self._discovered)
 
     def record_alias(self, seed: Endpoint) -> None:
-        """Keep asking a seed that has led to another process, even if it also leads to this one."""
+        """Keep asking a seed address at which another process has answered. It may be a load balancer."""
         self._shared[seed] = None
 
     def begin_round(self) -> list[Endpoint]:
-        """Take over the newest seeds, and return the peers to ask in this round."""
+        """Switch to the most recently discovered seeds, and return the peers to ask in this round."""
         self.seeds = self.next_seeds
         balanced = (seed for seed in self._discovered if seed in self._shared)
         return list(dict.fromkeys((*self.seeds, *balanced, *self._probers)))
 
     def expects(self, sender: Endpoint) -> bool:
-        """Return whether this process has a reason to ask this peer."""
+        """Return whether a message from this peer is expected: it is a seed, was named, or is being asked."""
         return sender in self._named or sender in self.next_seeds or self.is_asked(sender)
 
     def is_other_cluster(self, cluster_id: ClusterId) -> bool:
@@ -188,8 +191,7 @@ class Contacts:
         return bool(self._trusted.cluster_ids) and cluster_id not in self._trusted.cluster_ids
 
     def on_answered(self, reply: JoinReply, now: float) -> None:
-        """Record what a reply shows about its sender's cluster: that it is alive, or has lost its quorum for
-        good."""
+        """Record whether a reply shows its sender's cluster to be alive, or to have ended."""
         self.answers.record(reply.sender, Answer.of(reply))
         if reply.remembers:
             self._remembered = reply.sender, now + self._memory
@@ -238,7 +240,7 @@ class Contacts:
             self._named[member] = None
 
     def is_asked(self, sender: Endpoint) -> bool:
-        """Return whether each round asks this peer."""
+        """Return whether each round asks this peer: it is a seed, or a trusted member that has probed."""
         return sender in self.seeds or sender in self._probers
 
     def on_probed(self, sender: Endpoint, cluster_id: ClusterId, *, is_wanted: bool, as_seed: bool) -> bool:

@@ -16,13 +16,13 @@ from rapid.protocol.messages import ProbeAck
 FIRST_PERIOD = 30
 """The shortest period, in probe intervals. It outlasts the good phase of the paper's flip-flop."""
 GROWTH = 1.5
-"""A period is this multiple of the last one, or of the last stay: the links have worked so long before."""
+"""The factor from the last period, or the last stay in the view if that was longer, to the next period."""
 BRIEF_STAY = 50
 """The probe intervals below which a stay in the cluster is brief."""
 DAMPED_FROM = 3
-"""The first eviction in a row that is damped, if it ends a brief stay."""
+"""The number of consecutive evictions from which damping begins, if the last stay was brief."""
 ALWAYS_DAMPED_FROM = 5
-"""The same after a longer stay, which is weaker evidence of a lasting fault."""
+"""The number of consecutive evictions from which damping begins even after a longer stay."""
 PAUSE_MEMORY = 10
 """The probe intervals for which a member may still be evicted for a pause that has ended."""
 TROUBLE_MEMORY = 60
@@ -42,7 +42,7 @@ class Damping:
         self._evictions = 0
         self._period = 0.0
         self._before = 0, 0.0
-        """These two before the last eviction."""
+        """The values of ``_evictions`` and ``_period`` before the last eviction."""
         self._entered_at = self._heard_at = 0.0
         self._paused_at = self._troubled_at = -inf
         self._troubled: dict[Endpoint, bool] = {}
@@ -53,11 +53,11 @@ class Damping:
     # -- as a member
 
     def on_entered(self, now: float) -> None:
-        """Begin a stay in a view."""
+        """Record that this process has become a member, which starts the measurement of its stay."""
         self._entered_at = self._heard_at = now
 
     def on_member_heard(self, now: float) -> None:
-        """Extend the stay. A member that is cut off learns of its eviction much later."""
+        """Count the stay up to this contact with a member. The eviction itself may be learned much later."""
         self._heard_at = now
 
     def on_paused(self, now: float) -> None:
@@ -65,7 +65,7 @@ class Damping:
         self._paused_at = now
 
     def follow_network(self, now: float) -> None:
-        """Remember noise on most links of this member, or an outage of them."""
+        """Record the time if most of this member's links are noisy, or an outage has just ended."""
         links = self._context.delays.links
         if links.is_degraded(now) or links.may_be_stalled(self._context.me, now):
             self._troubled_at = now
@@ -101,7 +101,7 @@ class Damping:
         )
 
     def on_ack(self, ack: ProbeAck) -> None:
-        """Take a member's word on the network."""
+        """Record whether an answering member has seen a bad network, and how long it waits for probes."""
         if ack.size and not ack.quorum_lost and self._context.is_known(ack.sender):
             self._troubled[ack.sender] = ack.troubled
             self._timeouts[ack.sender] = ack.timeout
@@ -112,7 +112,7 @@ class Damping:
         return sorted(self._timeouts.values())[(len(self._timeouts) - 1) // 2] if self._timeouts else 0.0
 
     def pardon(self) -> bool:
-        """Take the last eviction back if most members blame the network, and return whether they do."""
+        """Uncount the last eviction if most members blame the network, and return whether they do."""
         # a single one may only share this process' fault
         if is_pardoned := sum(self._troubled.values()) > max(1, len(self._troubled) // 2):
             self._evictions, self._period = self._before

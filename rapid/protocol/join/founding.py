@@ -59,7 +59,7 @@ class Founding:
         return decide(facts)
 
     def _may_miss_seedless(self) -> bool:
-        """Return whether this process omits itself, and a seed may found a cluster without seeds."""
+        """Return whether this process is not in its seeds, and an unheard seed may have founded alone."""
         contacts = self.contacts
         # a survivor without seeds answers as an outsider, until its lease has expired
         doubtful = (None, Answer.SILENT) if contacts.ended is None else (None, Answer.SILENT, Answer.OUTSIDE)
@@ -110,7 +110,7 @@ class Founding:
         return JoinStatus.NOT_A_MEMBER
 
     def count(self, reply: JoinReply, asked: Asked | None, now: float) -> None:
-        """Count the answer of a process outside any cluster."""
+        """Record the reply of a process outside any cluster, and count any vote for this candidate."""
         election, contacts = self._election, self.contacts
         if self.is_electing:
             election.on_seen(reply.sender, asked is not None and asked.seed in contacts.next_seeds, now)
@@ -129,7 +129,7 @@ class Founding:
         return min(majority, self._election.expected)
 
     def _update_election(self, now: float) -> Rule:
-        """Decide, and let this process abstain unless higher seeds have to wait for it."""
+        """Return the founding rule that applies, and update whether this process may be a candidate."""
         rule = self.decide(now)
         is_seed = self.is_electing and self.contacts.is_seed and (self.follows_seeds or not self._is_survivor)
         self._election.is_seed = is_seed and rule not in (Rule.JOIN, Rule.UNLISTED)

@@ -181,7 +181,7 @@ class JoinAttempt:
         return self._target is not None and self._target.recent
 
     def embargo(self, now: float) -> EmbargoNotice | None:
-        """Return the rest of the embargo of the cluster whose observers were asked."""
+        """Return the remaining embargo of the cluster that this process has asked to join, if it has one."""
         return None if self._target is None else self._target.embargo(now)
 
     def expects(self, sender: Endpoint) -> bool:
@@ -189,7 +189,7 @@ class JoinAttempt:
         return self._contacts.expects(sender) or self._asking.awaits(sender)
 
     def record_ended(self, node_ids: Container[NodeId]) -> None:
-        """Take the proof that these processes have ended for good."""
+        """Record that these processes have provably ended, so that they no longer delay a founding."""
         self._contacts.record_ended(node_ids)
         if self.former is not None:
             self.former.record_ended(node_ids)
@@ -214,7 +214,7 @@ class JoinAttempt:
             self._ask_next_now(now)
 
     def on_watched(self, probe: Probe, now: float) -> None:
-        """Handle a probe. Whoever knows this node id is a sponsor or an observer, and may send the view.
+        """Handle a probe that names this joiner's node id: trust its sender, a sponsor or an observer.
 
         A numbered probe from a later version shows that this process is a member there.
         """
@@ -227,7 +227,7 @@ class JoinAttempt:
             self.on_admitted(Admitted(probe.sender, cluster_id, probe.version), now)
 
     def serves(self, request: JoinRequest) -> bool:
-        """Return whether this process, as a seed, may take that joiner along into its cluster."""
+        """Return whether this seed, which is still joining, may keep that joiner waiting in its crowd."""
         is_follower = request.sender not in self._contacts.seeds and not request.candidate
         is_electing = self.founding.is_electing and self.contact is None
         return is_follower and self.is_seed and not is_electing and not self.has_given_up
@@ -237,13 +237,18 @@ class JoinAttempt:
         return self._contacts.is_seed
 
     def describe_clusters(self, joiner: Endpoint, now: float) -> tuple[bool, ClusterId | None]:
-        """Return whether this process has recently heard of a cluster, and an ended one to tell of."""
+        """Return two facts for the reply to another joiner.
+
+        The first is whether this process refrains from founding, because it has recently heard of a living
+        cluster. The second is the id of a cluster that is known to have ended, or None. It is given only
+        during an election, and only to a joiner that is not a seed.
+        """
         # a joiner that is no seed asks no survivor, and would withhold its vote while survivors probe it
         is_follower = self.founding.is_electing and joiner not in self._contacts.seeds
         return now < self._contacts.cluster_until, self._contacts.ended if is_follower else None
 
     def on_requested(self, request: JoinRequest, now: float) -> JoinStatus:
-        """Answer a joiner while this process is not in a cluster itself."""
+        """Return the status for another joiner's request: a vote for it as founder, or NOT_A_MEMBER."""
         return self.founding.vote(request, now) if self._founds else JoinStatus.NOT_A_MEMBER
 
     def on_replied(self, reply: JoinReply, now: float) -> Outcome | None:
@@ -311,7 +316,7 @@ class JoinAttempt:
 
     @property
     def _is_follower(self) -> bool:
-        """Whether this is the first join of a process that is not a seed. Only those come in thousands.
+        """Whether this is the first join of a process that is not a seed, and so may be part of a crowd.
 
         An election counts the processes that ask each seed, so its participants keep asking all.
         """
@@ -357,7 +362,7 @@ class JoinAttempt:
             self._schedule(now, now)
 
     def _is_behind(self, reply: JoinReply) -> bool:
-        """Return whether a member has an older version than another one, whose observers were asked.
+        """Return whether a reply comes from a member with an older view than the one already asked to join.
 
         That version admits nobody. Following it would also cost the node id that the later one may admit.
         """

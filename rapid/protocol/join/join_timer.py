@@ -11,7 +11,7 @@ LONGEST = 64
 
 
 def is_bootstrapped(size: int, version: int, expected: int) -> bool:
-    """Return whether a view has the expected number of members, or its cluster once had.
+    """Return whether a view has ``expected`` members, or its version shows that the start is over.
 
     While a cluster only grows, its version is at most its size.
     """

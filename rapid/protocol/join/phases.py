@@ -129,7 +129,7 @@ class Fetching:
         return self.admitted is not None or now < self.until
 
     def request_view(self, member: Member) -> bool:
-        """Request the view from the member that has told of the admission; return False if none has."""
+        """Request the view from the member that announced the admission; return False if none has."""
         admitted, self.admitted = self.admitted, None
         if admitted is not None:
             request = ConfigurationRequest(member.endpoint, admitted.cluster_id, None, member.node_id)

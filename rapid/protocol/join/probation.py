@@ -16,7 +16,7 @@ from rapid.protocol.messages import ConfigurationRequest, Probe, ProbeAck
 PACE = 2
 """The probe intervals between two rounds, as between the probes of an idle member."""
 MEMBERS_PER_INTERVAL = 10
-"""The view is fetched at most once in a probe interval for so many members, which bounds that traffic."""
+"""A process on probation fetches the view of N members at most once in N / this many probe intervals."""
 
 
 class Probation:
@@ -70,7 +70,10 @@ class Probation:
         return self._context.identity.preferred.votes and present < SEATED_VOTERS
 
     def begin(self, now: float) -> None:
-        """Go on after a successful check. After an interruption, the period waits for a good round."""
+        """Start or resume the probes after a successful rejoin check.
+
+        After an interruption, the period starts only with the next successful round.
+        """
         self.due = now
         if not self.obstacle:
             self._context.stats["rejoins_damped"] += 1
@@ -94,17 +97,17 @@ class Probation:
                 context.outbox.send(ack.sender, request)
 
     def on_view(self, view: Configuration) -> None:
-        """Take the answer of the ``informant``."""
+        """Adopt a newer view that the ``informant`` has sent, and probe the future observers in it."""
         if view.cluster_id == self.view.cluster_id and view.version > self.view.version:
             self._context.install(view)  # joiners and later checks need the present members too
             self._follow(view)
 
     def on_probed(self, sender: Endpoint) -> None:
-        """Ask this member too after an interruption, since its view may be newer than any known one."""
+        """Remember a member that has probed this process, to ask it for its view after an interruption."""
         self._prober = sender
 
     def wake(self, now: float, slow_timeout: float = 0.0) -> bool:
-        """Begin or judge a round, and return whether the probation is over, or has an ``obstacle``.
+        """Send or evaluate a round of probes; return whether the probation has ended or was interrupted.
 
         The answers get the time of :attr:`Damping.slow_timeout`, if that is longer than usual.
         """
@@ -140,7 +143,7 @@ class Probation:
         self._detectors = {observer: self._detectors.get(observer) or make() for observer in self._observers}
 
     def _would_remove(self, reporters: Sequence[Endpoint]) -> bool:
-        """Return whether reports of these observers count. As in the cut detector, a single one's do not."""
+        """Return whether reports by these observers would reach L rings. A single reporter does not count."""
         rings = sum(observer in reporters for observer in self._observers)
         return rings >= self._settings.l and len(reporters) >= min(2, len(self._detectors))
 

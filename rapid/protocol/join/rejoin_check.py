@@ -33,8 +33,7 @@ def _participants(context: Context) -> tuple[Endpoint, ...]:
 
 
 def rejoin_targets(context: Context, last_members: Sequence[Endpoint]) -> list[Endpoint]:
-    """Return the peers for an evicted process to probe: seeds, and samples of the newest and its last
-    view."""
+    """Return the peers for an evicted process to probe: seeds, and samples of its last two known views."""
     known = _participants(context)
     targets = list(context.known_seeds)
     in_view = frozenset(known)
@@ -95,7 +94,7 @@ class RejoinCheck:
             self._answers[target] = self._answers.get(target, 0) + 1
 
     def on_examined(self, observer: Endpoint, passed: bool | None) -> None:
-        """Take the result of a health check, if an ack has one."""
+        """Record an observer's health check of this process, if its answer has a result."""
         if passed is not None and observer in self._examiners:
             self._passed[observer] = passed
 

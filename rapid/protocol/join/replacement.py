@@ -96,7 +96,7 @@ class Replacement:
         return rule
 
     def follow_seeds(self) -> Founding:
-        """Return this process' part in the founding, with the present seeds."""
+        """Return this survivor's ``Founding``, created on first use and updated with the current seeds."""
         context = self._context
         if self._founding is None:
             self._founding = Founding(
@@ -112,7 +112,7 @@ class Replacement:
 
     @property
     def obstacle(self) -> str:
-        """Why the seeds found no cluster, with a remedy; empty if this process does not know."""
+        """Why no seed has founded a new cluster, with a remedy; empty if this process does not know."""
         return "" if self._founding is None else self._founding.explain(self._context.now)
 
     @property

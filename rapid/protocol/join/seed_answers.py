@@ -42,7 +42,7 @@ class SeedAnswers:
         self._awaited: set[Endpoint] = set()
 
     def follow(self, seeds: Iterable[Endpoint]) -> None:
-        """Set the seeds."""
+        """Replace the list of seeds, keeping the answers of those that remain."""
         self._answers = {seed: self._answers.get(seed) for seed in seeds}
         self._awaited.intersection_update(self._answers)
 

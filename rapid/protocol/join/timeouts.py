@@ -9,11 +9,12 @@ from rapid.settings import Settings
 FIRST_WAIT = 0.25
 """The wait for one seed before the next is asked, in ``join_attempt_timeout``."""
 GROWTH = 4
-"""Each unanswered request multiplies that wait by this, up to as many ``join_attempt_timeout``."""
+"""The factor on that wait after each unanswered request, and also its limit in ``join_attempt_timeout``."""
 FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
-"""Once a longer list seems dead, its seeds share ``SWEEP`` timeouts, and each gets at least the shortest."""
+"""If more than ``FEW_SEEDS`` seeds all seem dead, they share a wait of ``SWEEP`` times
+``join_attempt_timeout``. Each gets at least ``SHORTEST_WAIT`` times that timeout."""
 JOINERS_PER_TIMEOUT = 16
-"""So many other joiners at a seed extend the wait for admission by one ``join_attempt_timeout``."""
+"""For each this many joiners at a seed, the wait for admission grows by one ``join_attempt_timeout``."""
 LONGEST = 15
 """The longest wait in a crowd, in ``join_attempt_timeout``."""
 
@@ -39,22 +40,25 @@ class Timeouts:
         return self._settings.join_attempt_timeout * wait
 
     def limit_wait(self, seeds: int, now: float) -> float:
-        """Return the most seconds to wait for one of so many seeds. Busy seeds get the first three waits."""
+        """Return the longest wait for one seed, which shrinks when a long list of ``seeds`` stays silent.
+
+        The first three waits are never shortened, since the seeds may only be busy.
+        """
         timeout, self._silent_since = self._settings.join_attempt_timeout, min(self._silent_since, now)
         patience = self._silent_since + (FIRST_WAIT + 1 + GROWTH) * timeout - now
         hurries = seeds > FEW_SEEDS and not self._is_busy
         return max(patience, timeout * max(SWEEP / seeds, SHORTEST_WAIT)) if hurries else inf
 
     def renew_patience(self, *, is_busy: bool = False) -> None:
-        """Record an answer or a new round. Once a seed was busy, silence no longer suggests dead seeds."""
+        """Restart the timing of the seeds' silence. After ``is_busy``, waits are never shortened again."""
         self._silent_since, self._is_busy = inf, self._is_busy or is_busy
 
     def on_heard(self, crowd: int = 0) -> None:
-        """Record an answer or a failed connection. Only a crowded seed is expected to be slow again."""
+        """Reset the wait for a seed after an answer or a failed connection. A ``crowd`` keeps it long."""
         self._wait = GROWTH if crowd else FIRST_WAIT
 
     def wait_in_crowd(self, usual: float, crowd: int) -> float:
-        """Return the seconds to wait at a seed with so many joiners; at most half of the timeout."""
+        """Return the ``usual`` wait, extended for a seed's ``crowd``, up to half of ``join_timeout``."""
         settings = self._settings
         wanted = usual + settings.join_attempt_timeout * crowd / JOINERS_PER_TIMEOUT
         return min(wanted, longest_wait(settings), settings.join_timeout / 2) if crowd else usual

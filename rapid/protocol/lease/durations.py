@@ -11,9 +11,10 @@ from rapid.protocol.lease.offers import has_offers, read_offers
 
 
 class Durations:
-    """Follows the leases that members announce with their offers.
+    """Tracks the lease durations that members announce with their offers.
 
-    Everybody holds the shortest one, and waits for the longest one that may still be held.
+    Every member uses the shortest duration for its own lease. A new owner waits for the longest duration that
+    another member may still be using.
     """
 
     def __init__(self, own: float) -> None:
@@ -23,7 +24,7 @@ class Durations:
         self.longest: float = own
         """The duration to wait for a lease on an earlier version."""
         self._longest_ends = inf
-        """When the last lease of that duration has ended; infinite while a member announces it."""
+        """When the last lease of duration ``longest`` has expired; infinite while a member announces it."""
 
     def follow(self, configuration: Configuration, now: float) -> None:
         """Update the durations for the next configuration."""
@@ -38,6 +39,6 @@ class Durations:
 
 
 def _find_leases(members: tuple[Member, ...]) -> frozenset[float]:
-    """Return the durations that these members announce."""
+    """Return the lease durations that these members announce in their offers."""
     marked = [member for member in members if member.metadata and has_offers(member)]
     return frozenset([offers[0].lease for member in marked if (offers := read_offers(member.metadata))])

@@ -1,4 +1,17 @@
-"""The keeper of leases: one voter asks the others on behalf of all members (docs/internals/ownership.md)."""
+"""The keeper: one voter that collects the other voters' lease grants on behalf of all members.
+
+If each member asked a majority of the voters itself, every renewal would take N² messages. So the members ask
+one keeper, which queries the voters once and answers all requests from those grants. The keeper has no
+lasting state and no authority of its own, so any voter can replace it, and several may run simultaneously.
+
+Reusing grants could extend a lease beyond the decision on the next view. So each answer states the *age* of
+the grants: the time from the keeper's query to the arrival of the request. The member shortens its lease by
+that age.
+
+The same queries collect *releases*. A member has released a version when it has stopped all work that the
+version does not assign to it. Once all members have, and no former member can hold a lease, the version is
+*settled*, and new owners need not wait (docs/internals/ownership.md).
+"""
 
 from __future__ import annotations
 
@@ -16,9 +29,10 @@ from rapid.protocol.messages import Lease, LeaseGrant, LeaseQuery
 SPARE = 1
 """The number of voters asked beyond a majority."""
 SPARE_OF_STAND_IN = 16
-"""The same in the first round of a further keeper, which is asked only when others have failed."""
+"""The number of spare voters in the first round of a fallback keeper, which is asked when others fail."""
 FEW_VOTERS = 4
-"""Among so few, a spare would add much to an idle member's messages. The others are asked sooner instead."""
+"""Up to this many voters, no spare is asked, because it would add much to an idle member's traffic. The
+remaining voters are asked sooner instead."""
 SOONER = 0.3
 ASK_AGAIN_AFTER = 0.05
 """The fraction of a lease after which the remaining voters are asked, and unanswered queries are repeated."""
@@ -28,8 +42,8 @@ so a member that is out of phase gets one shorter lease and then renews with the
 LONGEST_ROUND = 0.35
 """The fraction of a lease for which the keeper waits for a majority, before a request starts a new round."""
 SUSPICION = 3
-"""The leases for which an unanswered query counts. Its voter may not be asked again, and if it has failed,
-its observers report it by then."""
+"""For how many lease durations an unanswered query counts against its voter. The voter may not be queried
+again, and if it has failed, its observers report it by then."""
 WINDOW = 32
 """The most members that are queried for their releases at once. Each answer lets the next query go, so the
 answers arrive no faster than the keeper handles them."""
@@ -172,7 +186,7 @@ class LeaseKeeper:
             spare = SPARE_OF_STAND_IN
         self._asked_at, self._grants = now, 0
         self._repeats, self.due = 0, now + wait * ASK_AGAIN_AFTER * self._duration
-        # those that missed the last round may have failed
+        # voters that missed the last round may have failed, so they go last
         self._voters = tuple(sorted(self._voters, key=self._silent.__contains__))
         first = classic_quorum(len(self._voters)) + spare
         # a keeper without a vote only stands in, and many may do so at once while the voters are silent
@@ -203,14 +217,14 @@ class LeaseKeeper:
         return [(endpoint, query) for endpoint in endpoints]
 
     def _on_installed(self, endpoint: Endpoint) -> Sends:
-        """Record that a member has the version. Once all have it, notify those that have not released."""
+        """Record that a member has this version. Once all do, tell those that have not released it."""
         if endpoint not in self._not_installed:
             return []
         self._not_installed.remove(endpoint)
         return [] if self._not_installed else self._answers(self._unreleased)
 
     def _settle(self, now: float) -> Sends:
-        """Mark the version as settled if it is, and notify the lease holders."""
+        """Mark the version as settled once its conditions hold, and notify the members with leases."""
         if self.settled or self._unreleased:
             return []
         if now < self._former_until:

@@ -1,4 +1,10 @@
-"""A member's three lease roles in one epoch: holder, grantor and keeper."""
+"""A member's three lease roles in one epoch: it holds a lease, grants leases, and may be the keeper.
+
+No majority may grant a lease once the next view is decided, because that view may give the work to another
+member. Refusing grants only after installing the next view would be too late: a majority may not have heard
+of the decision yet. So a voter stops granting when it *votes* (``Epoch.grants_leases``). A lease and a
+decision each need a majority, so they share a voter, whose grant came before its vote.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +22,10 @@ from rapid.protocol.outputs import LeaseRenewed
 
 
 class Leasing:
-    """Handles the messages about leases on the present version.
+    """Handles the lease messages about the current version of the view.
 
-    A member that ``departs`` is about to leave the cluster, and does not renew its lease. During an embargo
-    of the cluster it neither asks for a lease nor grants one.
+    ``departs`` is set when this member is about to leave, and stops the renewals. During an embargo, the
+    member neither requests nor grants a lease.
     """
 
     def __init__(self, context: Context, epoch: Epoch, starvation: Starvation | None = None) -> None:
@@ -36,7 +42,7 @@ class Leasing:
 
     @property
     def needs_new_view(self) -> bool:
-        """Whether an earlier process with this state file may have worked under the token of this view."""
+        """Whether this view came from the state file, so that an earlier process may have used its token."""
         return self._context.restored_in is self._epoch.configuration
 
     def _may_lease(self, now: float) -> bool:
@@ -64,27 +70,33 @@ class Leasing:
             self._send_all(keeper.wake(now), now)
 
     def check_voters(self, now: float) -> None:
-        """Tell the epoch of a mass failure, which a keeper notices seconds before the observers."""
+        """Tell the epoch if too many voters ignore this keeper's queries for a fast round to succeed.
+
+        A keeper notices such a mass failure seconds before the observers do.
+        """
         keeper, epoch = self._keeper, self._epoch
         if keeper and epoch.collecting and keeper.lacks_fast_quorum(now, self._context.delays.patience(now)):
             epoch.on_voters_silent(now)
 
     def on_released(self, now: float) -> None:
-        """Notify the keepers that have waited for the application to release."""
+        """Notify the waiting keepers once the application has released the current version."""
         if self._context.lease.released:
             keepers, self._await_release = self._await_release, {}
             for keeper, number in keepers.items():
                 self._send(keeper, self._grant(number, granted=False, now=now), now)
 
     def on_looked(self, now: float) -> None:
-        """Answer the queries of a look again. Their keepers would wait a third of a lease to ask anew."""
+        """Answer again the queries that arrived while this voter was searching for other clusters.
+
+        It refused them then, and their keepers would wait a third of a lease before asking again.
+        """
         if not self._context.absence.is_looking(now):
             queries, self._await_look = self._await_look, {}
             for query in queries.values():
                 self.receive(query, now)
 
     def receive(self, message: LeaseMessage, now: float) -> None:
-        """Handle a message on the present version."""
+        """Handle a lease message about the current version."""
         context, view = self._context, self._epoch.configuration
         match message:
             case LeaseRequest() | LeaseQuery() if message.duration != context.lease.duration:
@@ -125,16 +137,16 @@ class Leasing:
                 self.starvation.on_lease(message)
 
     def is_starved(self, ack: ProbeAck, now: float) -> bool:
-        """Take the answer of a subject; return whether it gets no lease, although this member could."""
+        """Handle a subject's answer to a probe, and return whether it gets no lease while this member can."""
         if ack.leaseless:
             self._send_all(self.starvation.try_lease(self._epoch.configuration, ack.sender, now), now)
         return self.starvation.is_starved(ack, now)
 
     def on_late(self, message: LeaseMessage) -> None:
-        """Tell the version to a member that has turned to this further keeper, with a probe.
+        """Handle a lease request about an old version: probe its sender, which then learns the new version.
 
-        The voter that was to send it the decision may have failed. The first keeper gets many late requests
-        after each decision, and spares itself the probes.
+        The voter that should have sent it the decision may have failed. The first voter sends no such probes,
+        because it gets many late requests after each decision.
         """
         view = self._epoch.configuration
         is_retry = isinstance(message, LeaseRequest) and view.first_voter != self._context.me

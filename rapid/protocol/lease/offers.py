@@ -26,12 +26,12 @@ LONGEST = 86400.0
 
 
 class Offer(NamedTuple):
-    """A block of exclusive work that a member has entered."""
+    """A member's announcement that it has entered a context of exclusive work."""
 
     kind: str
     """``"shards"`` or ``"singleton"``."""
     name: str
-    """The name of the block, or a hash of it when the member's names take too much room."""
+    """The context's name, or its hash if the member's names take too much room."""
     lease: float
     """The member's ``settings.lease``."""
     items: str = ""
@@ -42,7 +42,7 @@ class Offer(NamedTuple):
     handoff: float = 0.0
     """Seconds for which the member may keep an item that a view has moved."""
     stateful: bool = False
-    """Whether the block takes calls or state."""
+    """Whether the context accepts calls or handed-off state."""
     active: bool = True
     """False while the member hands off its items and takes no new ones."""
     declined: tuple[int, ...] = ()
@@ -60,12 +60,12 @@ class Offers(tuple[Offer, ...]):
         return index
 
     def named(self, kind: str, name: str) -> list[Offer]:
-        """Return the offers for one block. Unnamed blocks of one member give several."""
+        """Return the offers for one context. A member with several unnamed contexts has several."""
         return self._by_name.get((kind, shorten(name)), [])
 
 
 def select_offers(offers: tuple[Offer, ...], kind: str, name: str) -> list[Offer]:
-    """Return a member's offers for one block, without a search if they come from :func:`read_offers`."""
+    """Return a member's offers for one context. The result of :func:`read_offers` has an index for this."""
     return (offers if isinstance(offers, Offers) else Offers(offers)).named(kind, name)
 
 

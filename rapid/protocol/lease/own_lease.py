@@ -1,5 +1,22 @@
-"""This process's lease on its views, and the versions that its application has released
-(docs/internals/ownership.md)."""
+"""This process's lease: when it expires, when to renew it, and which keepers to ask.
+
+A member that is cut off never learns that its work has moved to another member. So it works only while it has
+a lease on a version of the view. One lease covers all its items, because with a lease for each shard the
+traffic would grow with the number of shards.
+
+Counting the lease from the arrival of the answer would be unsafe, because an answer can be delayed for any
+time. The lease therefore runs from the moment at which the *request was sent*, minus the age of the keeper's
+grants and a margin for clock drift (``OwnLease.on_answered``). Requests are numbered, so each answer is
+matched with its own request. The package's docstring has the other rules that make a lease safe.
+
+The member renews about four times per lease duration, which leaves a margin for a pause, a failed keeper or a
+view change. It renews less often while requests queue up at the keeper, which it detects by comparing the
+keeper's answers with the fastest recent one. Up to ``FEW`` members cause no queue, so they keep their pace:
+their slow answers come from a busy member.
+
+A member that cannot reach any voter asks a neighbour in the overlay to act as its keeper. The neighbour
+declines while its own request is unanswered, because the voters may then be overloaded already.
+"""
 
 from __future__ import annotations
 
@@ -40,21 +57,21 @@ REST_PER_DELAY = 10
 """The least time between two renewals, as a multiple of the time that requests keep waiting in a queue.
 Otherwise a slow keeper would never empty it."""
 SHORTEST_REST, LONGEST_REST = 0.12, 0.6
-"""The bounds of that time, as fractions of a lease. A keeper of 0.3.0 repeats its answer until the lower
-one has passed."""
+"""The bounds of the time between two renewals, as fractions of a lease. A keeper of 0.3.0 repeats its answer
+until the lower bound has passed."""
 RETRY_AFTER = 0.035
 """The fraction of a lease after which another keeper is asked, or twice the slowest recent answer. It backs
 off up to a whole lease, because each further keeper adds load to voters that are already slow."""
 RETRY_SPREAD = 0.1
-"""The further fraction that ``MANY`` members or more wait, and fewer in proportion."""
+"""The fraction of a lease that is added to ``RETRY_AFTER`` among ``MANY`` members; less among fewer."""
 RETRIED = 5
-"""The voters that a retry asks while the lease lasts, since each dead one would cost another wait. A new
-keeper has to connect to every member, so among hundreds the last call comes too late."""
+"""The number of extra voters that a retry asks while the lease lasts, since each dead one would cost another
+wait. A new keeper has to connect to every member, so among hundreds ``LAST_CALL`` comes too late."""
 LAST_CALL = 0.3
 """With this fraction of a lease left, a member asks so many keepers at once that one must be alive."""
 MOST_KEEPERS = 16
-"""The most voters that are asked then. They include a living one among up to 32, and beyond that in all but
-one of 65,000 failures of a minority."""
+"""The most voters that are asked at ``LAST_CALL``. If a minority has failed, they include a living voter
+among up to 32, and beyond that in all but one of 65,000 cases."""
 FIRST_SPREAD = 0.25
 """The fraction of a lease over which ``MANY`` members or more spread their first requests in an epoch. Most
 are queried by the keeper before, and send their request with the answer."""
@@ -96,7 +113,7 @@ class OwnLease:
         self.joined: Sequence[Endpoint] = ()
         """The members that the current version has admitted."""
         self._stand_in: Endpoint | None = None
-        """The keeper of the last lease, until the first voter answers again."""
+        """The fallback keeper that provided the last lease, until the first voter answers again."""
         self._queried_at = -inf
         self._unanswered = 0
         """The number of consecutive requests without a timely answer."""
@@ -115,9 +132,10 @@ class OwnLease:
         """When each of the last requests was sent, by number."""
 
     def begin(self, configuration: Configuration, cut: Cut | None, now: float) -> None:
-        """Enter an epoch. ``cut`` is None when versions may have been skipped.
+        """Start the renewals for a new configuration, and compute when former members' leases have expired.
 
-        That includes a new cluster, which may follow one that has just ended.
+        ``cut`` is None when versions may have been skipped. That includes a new cluster, which may follow one
+        that has just ended.
         """
         self._configuration, self._size = configuration, configuration.size
         self.joined = () if cut is None else [member.endpoint for member in cut.joined]
@@ -136,7 +154,7 @@ class OwnLease:
         self.former_until = self._removed_at + at_least(self._durations.longest)
 
     def forget_former(self, now: float) -> None:
-        """Take the proof that no process of an earlier cluster works."""
+        """Stop waiting for the leases of an earlier cluster, whose processes have provably stopped."""
         self._removed_at = self.former_until = -inf
         self.due = now if self.used else inf
 
@@ -193,7 +211,7 @@ class OwnLease:
         return list(dict.fromkeys(asked)), request
 
     def _list_further_voters(self, view: Configuration, now: float) -> Sequence[Endpoint]:
-        """Return the voters to ask at once. One more than a minority is enough, since one of them lives."""
+        """Return the extra voters to ask simultaneously: at most a minority, besides the first keeper."""
         enough = view.voter_count - classic_quorum(view.voter_count) + 1
         most = 1 + RETRIED
         if now >= self._last_call:
@@ -275,7 +293,10 @@ class OwnLease:
         self.due = now + self.duration
 
     def on_answered(self, lease: Lease, now: float) -> bool:
-        """Handle a keeper's answer. Return whether this member still wants it, and asked in this epoch."""
+        """Extend the lease by a keeper's answer, and return whether the answer was accepted.
+
+        It is accepted if it matches a recent request of this epoch, and the member still uses leases.
+        """
         sent, view = self._sent.get(lease.number), self._configuration
         if sent is None or view is None or not self.used:  # a leave would wait for the revived lease
             return False

@@ -1,4 +1,11 @@
-"""Which items a member may work on now, according to its views and its leases."""
+"""Which items a member may work on now, according to its views and its leases.
+
+A new view can assign an item to this member while the old owner, which has not seen that view, still works on
+it. Asking the old owner is not enough, because it may be cut off. But its lease expires at most one lease
+duration after the view was decided. So a new owner waits that long after it installs the view, and longer if
+the old owner has announced a hand-off time. It starts sooner only with proof that the old owner has stopped:
+a hand-off, or a *settled* version, which all members have released.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +19,19 @@ from rapid.protocol.lease.drift import at_least, at_least_there
 
 Item = TypeVar("Item", bound=Hashable)
 GOES_ON = 0.25
-"""The part of the remaining lease for which lost work continues until all members know its next owner."""
+"""The fraction of the remaining lease for which work on a reassigned item may continue, while not all members
+know its next owner."""
 
 
 @dataclass(eq=False, slots=True)
 class _Claim:
-    """Items that each version since ``since`` gives to this member."""
+    """A group of items that every version from ``since`` on has assigned to this member."""
 
     since: int
     waited: float
     """When the leases on earlier versions have ended."""
     holders: dict[Hashable, float] = field(default_factory=dict)
-    """The members that may keep one of the items for a hand-off, and when their extensions have ended."""
+    """The members that may still be draining one of the items, and when their hand-off times end."""
 
 
 @dataclass(eq=False, slots=True)
@@ -42,7 +50,7 @@ class Loss:
 
 
 class Ownership(Generic[Item]):
-    """Applies the rules "count", "begin" and "hand-off" to the items of one member.
+    """Applies the rules Count, Begin and Hand-off of docs/internals/ownership.md to one member's items.
 
     All times are on the clock that drives this member's node. Pass the views in order, each before the
     application releases it.
@@ -92,7 +100,7 @@ class Ownership(Generic[Item]):
         handoffs: Mapping[Hashable, float] = MappingProxyType({}),
         losers: Iterable[Hashable] | None = None,
     ) -> list[Item]:
-        """Take the items that a view gives to this member, and return the items that it loses.
+        """Record the items that a new view assigns to this member, and return the items that it loses.
 
         Args:
             skipped: Whether this member may have missed versions. It then loses all items, and may begin
@@ -120,14 +128,14 @@ class Ownership(Generic[Item]):
         return [item for item, claim in old.items() if self._claims.get(item) is not claim]
 
     def on_renewed(self, cluster_id: object, version: int, until: float, *, settled: bool) -> None:
-        """Take a lease, and whether its version is settled."""
+        """Record a renewed lease, and whether its version is settled."""
         self._lease = cluster_id, version, until
         if settled:
             self._settled = cluster_id, version
         self._extend()
 
     def lose_all(self, granted: float = 0.0) -> list[Item]:
-        """Give up all items, and return them. ``granted`` is as in the newest view, for a hand-off."""
+        """Give up all items, and return them. ``granted`` is this member's announced hand-off time."""
         self._start_loss(granted)
         lost, self._claims = self._claims, {}
         return list(lost)
@@ -149,7 +157,7 @@ class Ownership(Generic[Item]):
         return min((at for at in (self.until, *waits) if at > now), default=inf)
 
     def awaited(self, now: float) -> dict[Hashable, float]:
-        """Return the members whose extensions delay items, each with the time from which they do."""
+        """Return the old owners whose hand-off times delay new items, and when each delay begins."""
         awaited: dict[Hashable, float] = {}
         for claim in self._distinct_claims():
             if now < self._cleared_at(claim):
@@ -159,7 +167,7 @@ class Ownership(Generic[Item]):
         return awaited
 
     def holds_only(self, holder: Hashable, cluster_id: object, version: int, items: Collection[Item]) -> None:
-        """Take a member's statement that it has followed a version, and keeps only these lost items."""
+        """Stop waiting for an old owner, except for the ``items`` that it still drains in ``version``."""
         released: dict[_Claim, _Claim] = {}
         for claim in self._distinct_claims():
             if holder in claim.holders and self._covers(claim, cluster_id, version):
@@ -170,19 +178,20 @@ class Ownership(Generic[Item]):
                 self._claims[item] = released[claim]
 
     def may_hand_off(self, loss: Loss, now: float) -> bool:
-        """Return whether no member can begin a lost item any more, except its owner in the newest view.
+        """Return whether a lost item may be handed off to its owner in the newest view.
 
-        An owner in between waits until ``loss.limit`` at least, so its lease must have ended by then. That
-        lease is no longer than this member's, which all those views announce.
+        That is safe if no owner in between can start the item. Such an owner waits until ``loss.limit`` at
+        least, so its lease must have expired by then. That lease is no longer than this member's, which all
+        those views announce.
         """
         unreachable = self._version == loss.last + 1 or now + at_least(self._own_duration) <= loss.limit
         return loss.cluster_id == self._cluster_id and unreachable
 
     def receive(self, cluster_id: object, version: int, item: Item) -> bool:
-        """Take a hand-off to the owner in ``version``, and return whether it frees the item.
+        """Handle an item's hand-off to its owner in ``version``, and return whether it may start now.
 
-        It does unless this member may have worked on the item in that version or a later one. The caller
-        knows that for the present claim.
+        The hand-off is refused if this member may have worked on the item in that version or a later one. The
+        caller must check that the work has not started since the item was last assigned.
         """
         claim = self._claims.get(item)
         if claim is None or not self._covers(claim, cluster_id, version):
@@ -196,7 +205,7 @@ class Ownership(Generic[Item]):
         return dict.fromkeys(self._claims.values())
 
     def _note_losers(self, losers: Iterable[Hashable], handoffs: Mapping[Hashable, float]) -> None:
-        """Remember who may still keep a lost item: nobody does after a settled version."""
+        """Record the members that may still be draining a lost item. A settled version clears them."""
         settled = self._settled[1] if self._settled[0] == self._cluster_id else 0
         known = self._losers | dict.fromkeys(losers, self._version)
         self._losers = {one: at for one, at in known.items() if at > settled and one in handoffs}

@@ -34,7 +34,7 @@ class Starvation:
         self._unanswered = 0
 
     def is_starved(self, ack: ProbeAck, now: float) -> bool:
-        """Take a subject's answer; return whether the subject alone has had no lease for a quorum timeout."""
+        """Handle a subject's answer; return whether it alone has lacked a lease for ``quorum_timeout``."""
         context = self._context
         first, last = self._spans.pop(ack.sender, (now, now))
         recently = now - EVIDENCE_LASTS * context.settings.probe_interval
@@ -50,7 +50,7 @@ class Starvation:
     def try_lease(
         self, view: Configuration, subject: Endpoint, now: float
     ) -> list[tuple[Endpoint, LeaseRequest]]:
-        """Return a request for a lease that this member will not use, unless it asks for leases anyway."""
+        """Return a trial request that tests whether leases are available, unless this member uses them."""
         context = self._context
         if context.lease.used or now < self._tried_at + context.settings.probe_interval / 2:
             return []
@@ -63,6 +63,6 @@ class Starvation:
         return [(keepers[self._unanswered % len(keepers)], request)] if keepers else []
 
     def on_lease(self, lease: Lease) -> None:
-        """Take a keeper's answer, which may be that to the trial request."""
+        """Record that leases are available, if this answer belongs to the trial request."""
         if lease.number == self._number:
             self._number, self._granted_at = None, self._tried_at

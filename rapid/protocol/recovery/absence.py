@@ -1,5 +1,9 @@
-"""Absences: times in which this cluster did not keep other clusters from working
-(docs/internals/ownership.md).
+"""Keeps a voter from granting leases after a period in which it could have missed a second cluster.
+
+A new cluster withholds its leases only as long as it keeps hearing of the old one. While the old cluster is
+suspended or has no quorum, the new one may start working. Resuming immediately would give each item two
+owners. So a returning voter first checks for another cluster (the rules Return, Wait and Look of
+docs/internals/ownership.md).
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ class _Context(NodeContext, Protocol):
 
 
 class Absence:
-    """Keeps a member out of leases until it has dealt with what another cluster may have done meanwhile.
+    """Tracks this member's absences, and withholds leases until another cluster is ruled out or has stopped.
 
     A member is absent while it is suspended, has no quorum, is outranked or idle. Afterwards it waits out the
     other cluster's leases. It also begins a new *era* in the agreed values, which tells their readers that
@@ -55,22 +59,22 @@ class Absence:
 
     @property
     def awaits_era(self) -> bool:
-        """Whether this member knows of a new era that the agreed values do not show yet."""
+        """Whether this member has requested a new era that the cluster has not agreed on yet."""
         return self._next_era is not None
 
     def may_hold(self, now: float) -> bool:
-        """Return whether this member may ask for a lease, and take one."""
+        """Return whether this member may use a lease: no new era is pending, and any witness lists it."""
         witness = self._context.witness
         return not self.awaits_era and (witness is None or witness.is_listed(now))
 
     def may_grant(self, now: float) -> bool:
-        """Return whether this voter has dealt with its last absence."""
+        """Return whether this voter may grant leases: it is not absent, and no check for rivals is open."""
         is_absent = self._began is not None or self._context.embargo.is_outranked
         is_waiting = now < max(self._waits_until, self._looks_until)
         return not (is_absent or is_waiting or self.awaits_era or self.due < inf)
 
     def begin_look(self, now: float) -> None:
-        """Grant nothing until the seeds were looked up and probed, because this cluster has been idle."""
+        """Suspend grants while the seeds are searched for a rival, as exclusive work first appears."""
         settings = self._context.settings
         self._looks_until = now + QUESTIONS * settings.probe_timeout
         self._watches_until = now + embargo_time(settings)
@@ -79,11 +83,11 @@ class Absence:
         return now < self._looks_until
 
     def end_look(self) -> None:
-        """Stop waiting for the seeds, because none of them can be in another cluster."""
+        """Resume grants early, because no seed can be in another cluster."""
         self._looks_until = -inf
 
     def on_late_input(self, due: float, now: float) -> None:
-        """Handle an input that came after a timer was ``due``: the process may have been suspended."""
+        """Treat an input long after the ``due`` timer as the end of a suspension, and withhold grants."""
         context = self._context
         if context.gossip is not None and now - due > at_most(tolerated_delay(context.settings)):
             context.stats["suspensions"] += 1
@@ -96,7 +100,7 @@ class Absence:
         self._waits_until = -inf
 
     def follow(self, view: Configuration, now: float) -> bool:
-        """Follow the quorum and the agreed values after an input; return whether there is a new write."""
+        """Begin or end an absence as the quorum changes; return whether a new era must be gossiped."""
         if self._context.quorum_lost:
             self._begin(now)
         elif self._began is not None:
@@ -107,7 +111,7 @@ class Absence:
         return is_new
 
     def on_rival(self, now: float) -> bool:
-        """Handle a rival that may have worked; return whether it is the first since an absence."""
+        """Record a rival that may have had leases; return whether it is the first just after an absence."""
         self._rival_heard_at = now
         if now >= self._watches_until:
             return False
@@ -116,7 +120,7 @@ class Absence:
         return True
 
     def on_ack(self, ack: ProbeAck, view: Configuration) -> None:
-        """Handle the founder's answer. If it was in this cluster all the time, it has founded no other."""
+        """Handle the founding seed's answer after an absence: begin a new era if the seed has changed."""
         if self.due < inf and ack.sequence == self._number:
             is_same = self._founder is not None and self._founder.node_id == ack.node_id
             self._conclude(is_new_era=not (is_same and ack.cluster_id == view.cluster_id))
@@ -139,7 +143,7 @@ class Absence:
             self._ask(context.founder, now)
 
     def begin_era(self) -> None:
-        """Have the cluster agree that its values may be outdated. Without values nothing can be."""
+        """Propose a new era, which marks the agreed values, if there are any, as possibly outdated."""
         view = self._context.configuration
         if view is None or not view.values:
             return

@@ -51,11 +51,11 @@ class Embargo:
 
     @property
     def is_outranked(self) -> bool:
-        """Whether the embargo is for a rival that ranks higher, and so may work meanwhile."""
+        """Whether a higher-ranking rival, which may be working, is the cause of the embargo."""
         return self._rival is not None
 
     def reset(self, now: float, *, recent: bool = False, notice: EmbargoNotice | None = None) -> None:
-        """Start over in another cluster, with its ``notice``. A recent one always has an embargo."""
+        """Replace the embargo with the next cluster's ``notice``. A ``recent`` cluster always has one."""
         self._end()
         self._serial, self.until, self.recent = 0, -inf, recent
         self.awaited_seeds = notice.awaited_seeds if recent and notice is not None else 0
@@ -64,7 +64,7 @@ class Embargo:
 
     @property
     def is_first(self) -> bool:
-        """Whether the embargo of the founding lasts, and no rival has prolonged it."""
+        """Whether the cluster is still in its first embargo, and no rival has prolonged it."""
         return self.recent and self._serial == FOUNDING and self.due < inf
 
     def end_gathering(self) -> None:
@@ -77,7 +77,7 @@ class Embargo:
         self._end()
 
     def restart(self, now: float, rival: ClusterId | None = None, contact: Endpoint | None = None) -> None:
-        """Begin the whole embargo anew."""
+        """Restart the embargo for its full duration, naming the ``rival`` that causes it, if any."""
         self.adopt(EmbargoNotice(max(self._serial, FOUNDING) + 1, self._duration, rival, contact), now)
 
     def adopt(self, notice: EmbargoNotice, now: float) -> bool:
@@ -96,7 +96,10 @@ class Embargo:
         return True
 
     def notice(self, now: float) -> EmbargoNotice | None:
-        """Return the notice for other members. After an embargo it keeps their serials up to date."""
+        """Return the state of the embargo to send with probes, or None if there is nothing to tell.
+
+        A notice is also sent after a restarted embargo has ended, to keep the members' serials up to date.
+        """
         if (seconds := max(0.0, self.until - now)) or self.awaited_seeds:
             return EmbargoNotice(self._serial, seconds, self._rival, self._contact, self.awaited_seeds)
         return EmbargoNotice(self._serial, 0.0) if self._serial > FOUNDING else None

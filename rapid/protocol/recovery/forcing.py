@@ -14,23 +14,25 @@ from rapid.protocol.outputs import ForceNewClusterRejected
 from rapid.protocol.recovery.roll_call import RollCall
 
 TIMEOUT = 4.0
-"""How long the roll call lasts, in probe timeouts ..."""
+"""How long the roll call lasts, in probe timeouts."""
 FOLLOW_UP_TIMEOUT = 14.0
-"""... and how long in a cluster that was just forced, whose members have to receive it first."""
+"""How long the roll call lasts in a cluster that was just forced, whose members must first receive its
+view."""
 QUORUM_TIMEOUT = 2.0
-"""After this many, a quorum of answers is enough to reject the request."""
+"""The probe timeouts after which the request is rejected, if a quorum has answered."""
 PROBE_INTERVAL = 0.25
 """The time between two probes of a silent process, in probe timeouts."""
 REPEATS = 3
-"""How often it is repeated in a newer configuration."""
+"""How often the roll call is restarted because the view has changed."""
 
 
 class Forcing:
-    """Calls the roll of a configuration. ``due`` is the next time to :meth:`wake`.
+    """Probes all members of a configuration, to force a new cluster of those that answer.
 
     An evicted process asks ``peers`` instead, and continues alone if none of them is in a cluster. The
-    founder of a forced cluster calls the roll once more, as a ``follow_up`` that no operator waits for: when
-    too few members have followed to reach a quorum, it forces another cluster of those that have.
+    founder of a forced cluster probes once more, as a ``follow_up`` that no operator waits for: when too few
+    members have followed to reach a quorum, it forces another cluster of those that have. ``due`` is the next
+    time to :meth:`wake`.
     """
 
     def __init__(
@@ -55,7 +57,7 @@ class Forcing:
         self._began = self.due = now
 
     def on_heard(self, message: Probe | ProbeAck) -> None:
-        """Record the position of a peer."""
+        """Record a peer's answer to the roll call, or that an evicted process's peer is in a cluster."""
         if self.peers is None and isinstance(message, ProbeAck):
             self.roll.record(message)
         elif self.peers is not None and message.size:

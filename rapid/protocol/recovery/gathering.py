@@ -32,7 +32,7 @@ class Gathering:
         """The size that the founder waits for; 0 at any other member."""
 
     def on_founded(self, needed: int, ended: Configuration | None) -> None:
-        """Begin to wait. A founder that continues an ``ended`` cluster needs no more than that one had."""
+        """Set how many seeds the new cluster waits for: ``needed``, but no more than ``ended`` had."""
         self._is_seed, self._is_restored = True, False
         self._members = needed if ended is None else min(needed, ended.size)
         seeds = needed if ended is None else min(self._members, self._count_seeds(ended))
@@ -42,7 +42,7 @@ class Gathering:
         self._is_seed, self._is_restored, self._members = is_seed, False, 0
 
     def on_restored(self) -> None:
-        """Wait again, because the state file says that its cluster has never worked."""
+        """Wait for the seeds again after a restart, because the stored cluster has never granted a lease."""
         if (expected := self._context.options.bootstrap_expect) > 1:
             self._is_restored, self._context.embargo.awaited_seeds = True, expected
 
@@ -56,7 +56,7 @@ class Gathering:
             embargo.end_gathering()
 
     def on_member_heard(self, theirs: Probe | ProbeAck) -> None:
-        """Follow a member that no longer waits, because this one may list only some of the seeds."""
+        """Stop waiting for seeds if this other member has stopped, since it may know further seeds."""
         waits = theirs.embargo is not None and theirs.embargo.awaited_seeds
         if theirs.size and not (waits or theirs.quorum_lost or self._members):
             self._context.embargo.end_gathering()
@@ -77,7 +77,7 @@ class Gathering:
                 self.probe(seed.endpoint)
 
     def founds_alone(self, seed: Endpoint) -> bool:
-        """Return whether a seed has answered, and has not said that it has ``bootstrap_expect``."""
+        """Return whether a seed has answered without ``bootstrap_expect``, and so may found alone."""
         return seed in self._answers and not self._answers[seed].elects
 
     def find_missing(self, view: Configuration) -> list[Endpoint]:

@@ -9,7 +9,7 @@ from rapid.overlay.member import Endpoint
 
 
 class Lag:
-    """Measures for how long answers omit a new member. It has joined, so its own answers list it.
+    """Measures how long the witness keeps omitting a new member, although it has listed that one to itself.
 
     The time counts only when the member is listed at last; otherwise the platform may have dropped it.
     """
@@ -22,7 +22,7 @@ class Lag:
     def measure(
         self, addresses: Sequence[Endpoint], view: Configuration | None, asked_at: float, now: float
     ) -> float:
-        """Take a successful answer, and return the seconds of lag that it proves."""
+        """Record a successful look-up, and return how many seconds late it lists a new member."""
         before, self._view = self._view, view
         if view is None or before is None or view.cluster_id != before.cluster_id:
             self._omitted = {}

@@ -22,7 +22,7 @@ class Lineage:
         self._succeeds = BoundedDict[ClusterId, bool](RELATIVES_LIMIT)
 
     def enter(self, cluster_id: ClusterId, predecessors: Iterable[ClusterId]) -> None:
-        """Enter a cluster. A successor also replaces all that the previous cluster has replaced."""
+        """Record the predecessors of the cluster that this member enters, and forget unrelated clusters."""
         replaced = [known for known, succeeds in self._succeeds.items() if not succeeds]
         inherits = self.succeeds(cluster_id)
         self.ids = tuple(dict.fromkeys(predecessors))[-PREDECESSORS_LIMIT:]
@@ -31,7 +31,7 @@ class Lineage:
             self._succeeds[known] = False
 
     def succeeds(self, theirs: ClusterId) -> bool | None:
-        """Return whether that cluster replaces this one (True) or the reverse (False), if either is known."""
+        """Return True if cluster ``theirs`` replaces this one, False for the reverse, None if unknown."""
         return self._succeeds.get(theirs)
 
     def replaced(self, cluster_id: ClusterId) -> bool:
@@ -39,7 +39,7 @@ class Lineage:
         return self._succeeds.get(cluster_id) is False
 
     def compare(self, mine: ClusterId, theirs: ClusterId, predecessors: tuple[ClusterId, ...]) -> bool | None:
-        """Learn the predecessors of another cluster, and return :meth:`succeeds` for it.
+        """Record another cluster's predecessors, and return whether it replaces this one; None if unrelated.
 
         When two operators have forced a cluster each, the one with the lower id replaces the other, whatever
         has replaced either of them since. So all members agree when they compare the same two clusters.

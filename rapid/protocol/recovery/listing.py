@@ -10,7 +10,7 @@ from rapid.protocol.lease.drift import at_least, at_most
 from rapid.settings import Settings
 
 DEFAULT_WAIT, SHORTEST_WAIT = 7, 4
-"""How long an address must be unlisted, in :func:`wait_unit`."""
+"""The default and the shortest time for which an address must be unlisted, in :func:`wait_unit`."""
 VALIDITY = 0.6
 """The fraction of that wait for which a member relies on being listed. The rest covers its last lease, and
 the lag between its answers and those of the others."""
@@ -23,12 +23,12 @@ LOOKUPS = 14
 
 
 def wait_unit(settings: Settings) -> float:
-    """Return the seconds that a lease, or two searches for other clusters, may take."""
+    """Return the unit of the witness's wait: the longer of a lease and two probe intervals, in seconds."""
     return max(settings.lease, 2 * settings.probe_interval)
 
 
 def wait_for_lag(lag: float, settings: Settings) -> float:
-    """Return the shortest wait that tolerates a lag of these seconds."""
+    """Return the shortest witness ``wait`` that is safe if members' lists differ by ``lag`` seconds."""
     return max(lag / LAG, (lag + settings.lease) / (1 - VALIDITY))
 
 
@@ -66,13 +66,16 @@ class Listing:
         self._answered_at = -inf
 
     def is_listed(self, now: float) -> bool:
-        """Return whether this member may still rely on being listed."""
+        """Return whether the witness has listed this member recently enough for it to use leases."""
         return now < self._until
 
     def record(
         self, addresses: Sequence[Endpoint], asked_at: float, now: float, revision: str | None = None
     ) -> bool:
-        """Record the answer to a look-up that began at ``asked_at``; return whether it ends a *lapse*."""
+        """Record the answer to a look-up that began at ``asked_at``.
+
+        Return whether it lists this member for the first time, or again after its last listing has expired.
+        """
         until = asked_at + at_most(VALIDITY * self.wait)
         is_valid, had_lapsed = self._me in addresses and now < until, not self.is_listed(now)
         self._apply_dropped(addresses, asked_at, now, is_valid=is_valid, had_lapsed=had_lapsed)

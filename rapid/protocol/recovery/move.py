@@ -61,7 +61,7 @@ class Move:
         return now >= self._leave.due or self._context.quorum_lost or view.size == 1
 
     def follow(self, outcome: Outcome | None) -> None:
-        """Handle the outcome of an input to ``attempt``."""
+        """Record the failure of the attempt to join, if ``outcome`` says that it has given up."""
         if outcome is not None and self.arrival is None:
             assert isinstance(outcome, GaveUp), "an attempt to join a cluster that exists founds none"
             self.failure = outcome.reason
@@ -80,7 +80,10 @@ class Move:
         return theirs.cluster_id == self.target.cluster_id and theirs.takes_part(self.member)
 
     def arrive(self, snapshot: Snapshot, now: float) -> None:
-        """Begin to leave. The old cluster agrees on that, and so keeps its quorum while many leave."""
+        """Begin to leave the old cluster, now that the target has admitted this process.
+
+        The old cluster agrees on the leave, and so keeps its quorum while many members move.
+        """
         self.arrival = snapshot
         self._leave = LeaveProcedure(self._context, now, 2 * self._context.settings.probe_interval)
         self.on_installed(now)

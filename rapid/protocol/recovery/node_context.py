@@ -1,4 +1,4 @@
-"""The part of ``Context`` that the parts of recovery use. It owns them, so they cannot import it."""
+"""The attributes of ``Context`` that the recovery classes use. Importing ``Context`` would be circular."""
 
 from collections import Counter
 from random import Random

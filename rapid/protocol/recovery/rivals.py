@@ -1,4 +1,16 @@
-"""Applies the ranking to each other cluster that a member hears of."""
+"""Decides which of two clusters of the same service continues, and moves members to it.
+
+Consensus keeps one cluster consistent, but cannot prevent a second one: a restarted seed may found a cluster
+while the old one still runs. Each would then have its own owners. The two share no quorum, so they cannot
+vote on which one stops. Preferring the larger one is not enough either, because it may have no quorum, or be
+the newer one while the other has running work.
+
+So each member applies the same ranking (``ranking.py``) to the facts in the other cluster's probes. The lower
+cluster restarts its embargo at each such probe, and so grants no leases while the higher one is heard from.
+Its members then move, if their options allow it. They join under a new node id, and stay in their own cluster
+until they are admitted, so a failed attempt does no harm (``move.py``). docs/internals/ownership.md, "Between
+clusters", shows why the two never work simultaneously, and when that argument fails.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +29,8 @@ from rapid.protocol.recovery.search import Search
 REMEMBERED = 16
 """How many other clusters are remembered."""
 SETTLING_TIME = 4
-"""How long after joining a member is settled, in ``seed_probe_interval``."""
+"""For how many ``seed_probe_interval`` after joining a member still moves to a rival without being told
+to."""
 MAX_BACKOFF = 64
 """The longest pause between attempts to move, in ``seed_probe_interval``."""
 
@@ -56,7 +69,10 @@ class Rivals:
         self.unsettle(now)
 
     def unsettle(self, now: float) -> None:
-        """Let this member move for a while: it has just joined or returned, or its cluster cannot agree."""
+        """Allow this member to move to a higher-ranking rival for a while, even without ``merge``.
+
+        Call this when it has just joined or returned from an absence, or when its cluster has ended.
+        """
         settles_at = now + SETTLING_TIME * self._context.settings.seed_probe_interval
         self._settles_at = max(self._settles_at, settles_at)
 
@@ -64,9 +80,9 @@ class Rivals:
         return outranks(theirs, self._context.summary(), self._context.lineage.succeeds(theirs.cluster_id))
 
     def on_heard(self, peer: Endpoint, theirs: ClusterSummary, now: float, *, as_seed: bool) -> bool:
-        """Handle a member of another cluster; return whether to move there now.
+        """Rank a peer's cluster against this one, start any embargo, and return whether to move there now.
 
-        ``as_seed``: that member probes any process at this address, so it regards the two as related.
+        ``as_seed`` is true if the peer probes this address as a seed, and so regards the two as related.
         """
         context, record = self._context, self._record(theirs.cluster_id, now)
         is_known = now < record.related_until
@@ -100,7 +116,7 @@ class Rivals:
         return moves and now >= context.lease.until
 
     def on_notice(self, notice: EmbargoNotice, now: float) -> None:
-        """Handle the embargo of another member of this cluster, and look at the rival that it names."""
+        """Adopt an embargo from a fellow member, spread it, and watch the rival that it names."""
         if not self._context.embargo.adopt(notice, now):
             return
         self._spread(now)
@@ -108,7 +124,7 @@ class Rivals:
             self.introduce(notice.contact, notice.rival, now, probe=self._may_try(notice.rival, now))
 
     def introduce(self, contact: Endpoint, rival: ClusterId, now: float, *, probe: bool) -> None:
-        """Regard a cluster as a rival that another member has named, and ``probe`` one of its members."""
+        """Start to watch a rival that another member has named. With ``probe``, probe ``contact`` now."""
         self._watch(contact, self._record(rival, now), now)
         if probe:
             self._context.probe_address(contact)

@@ -13,7 +13,8 @@ from rapid.protocol.lease.offers import has_offers
 from rapid.protocol.outputs import Discover
 
 SCOUTS = 20
-"""So many members search eagerly, the first of the view. All others together search as often as so many."""
+"""The number of scouts, the first members of the view, which search often. All other members together search
+as often as this many would at ``seed_probe_interval``."""
 PROBES_PER_TIMEOUT = 4
 """How often the scouts of a small cluster together probe a missing seed in one ``probe_timeout``, so that a
 restarted seed mostly hears of its cluster before it founds another."""
@@ -47,7 +48,10 @@ class Search:
         self.due = inf
 
     def schedule(self, now: float) -> None:
-        """Search sooner if the view, the seeds or the use of leases call for it now."""
+        """Reschedule the search after a change of the view, of the seeds or of the use of leases.
+
+        When exclusive work first appears, search immediately, and suspend grants meanwhile.
+        """
         if self._looked_up_at == -inf:
             self._looked_up_at = now  # they were looked up for the start
         context, targets = self._context, self._targets(now)
@@ -70,7 +74,7 @@ class Search:
             self.schedule(now)
 
     def on_evicted(self, peer: Endpoint, now: float) -> None:
-        """Record that an evicted process has answered. It knows this cluster, and may be overloaded."""
+        """Record that a seed answers as an evicted process, so that an idle cluster probes it less often."""
         if peer in self._context.seeds:
             self._evicted[peer] = now + 2 * self._slow_pause()
 

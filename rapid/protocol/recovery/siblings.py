@@ -1,5 +1,11 @@
-"""Finds a cluster of the same name among processes that the witness does not list
-(docs/internals/ownership.md).
+"""Finds a cluster of the same name among the *siblings*: pods that the witness does not list.
+
+Two releases with different selectors would each see a complete list, and both would work. So a member probes
+its siblings before it completes a census or resumes. Between two clusters of one name, a member with
+clearance goes first, then one with a claim, and then the older pod. The other member loses its claim, and
+completes no census until the witness's ``wait``, plus the margin for drift, has passed since it last found
+that rival. A silent sibling is a rival only if it is older and in the same Deployment.
+docs/internals/ownership.md defines census, clearance and claim.
 """
 
 from __future__ import annotations
@@ -76,7 +82,7 @@ class Siblings:
             )
 
     def forget_answers(self) -> None:
-        """Require new answers, after the next :meth:`on_search`."""
+        """Discard the siblings' answers, so that all must answer again after the next :meth:`on_search`."""
         self._records.clear()
 
     def ask(self, now: float) -> None:
@@ -131,7 +137,7 @@ class Siblings:
         return is_same_service and bool(ack.size) and (view is None or ack.cluster_id != view.cluster_id)
 
     def _goes_first(self, record: _Record, ack: ProbeAck) -> bool:
-        """Order two competitors by clearance, then by claim, then by age, so that exactly one waits."""
+        """Return whether a competing sibling has priority: by clearance, then by claim, then by age."""
         # an older version resumes without a search, and does not say whether it can
         has_claim = bool(record.is_rival) if ack.has_claim is None else ack.has_claim
         return ack.cleared or (record.sibling.is_older if has_claim == self._has_claim() else has_claim)

@@ -30,7 +30,7 @@ class Succession:
         self.replaced_version = 0
 
     def announce(self, peer: Endpoint, theirs: ClusterId, now: float, token: Hashable | None = None) -> None:
-        """Tell a member of the cluster ``theirs`` about this one, if that was forced and may replace it."""
+        """Tell a member of cluster ``theirs`` that this cluster was forced, if it may replace that one."""
         context, view = self._context, self._context.configuration
         # a stranger must not make this process connect anywhere
         if view is None or not context.lineage.ids or (token is None and not context.is_known(peer)):
@@ -44,7 +44,7 @@ class Succession:
         context.outbox.answer(token, peer, notice)
 
     def is_unrelated(self, theirs: ClusterId) -> bool:
-        """Return whether a cluster has had all its introductions, and has not answered as a sibling."""
+        """Return whether to stop notifying ``theirs``: it got all notices, or this cluster is unforced."""
         return self._introductions.get(theirs, 0) >= INTRODUCTIONS or not self._context.lineage.ids
 
     def accepts(self, notice: NewClusterForced, view: Configuration, now: float) -> bool:

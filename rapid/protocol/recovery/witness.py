@@ -1,5 +1,15 @@
-"""The platform as witness: its list of replicas says who may work, and who has ended
-(docs/internals/ownership.md).
+"""Uses the platform's list of replicas to decide who may grant leases, and whether a cluster has ended.
+
+When most voters fall silent, the survivors cannot tell a crash from a partition, so they would wait for an
+operator. Founding a new cluster as soon as the platform stops listing those voters would be unsafe: they may
+still be running and working, and members see the list at different times.
+
+So both sides follow the list. A member uses leases only while a recent look-up has listed it, and others
+count an address out only after it has been unlisted for longer than that (``listing.py``). A voter grants
+leases only with *clearance*. It obtains that by a *census*, in which every address that still counts answers
+or refuses the connection, or from a member of its cluster that has clearance. A replacement cluster therefore
+works only after the old one has stopped. docs/internals/ownership.md, "With a witness", has the rules, the
+proof and its conditions.
 """
 
 from __future__ import annotations
@@ -93,7 +103,7 @@ class Witness:
         """The configuration that, according to the last round, can never have a quorum again."""
 
     def is_listed(self, now: float) -> bool:
-        """Return whether this member may hold a lease."""
+        """Return whether the witness has listed this member recently enough for it to hold a lease."""
         return self._listing.is_listed(now)
 
     def is_cleared(self, now: float) -> bool:
@@ -104,7 +114,7 @@ class Witness:
 
     @property
     def has_claim(self) -> bool:
-        """Whether this member is cleared, or can be again without a census."""
+        """Whether this member has clearance, or can regain it without a census."""
         return self._is_cleared or self._may_resume
 
     @property
@@ -140,7 +150,7 @@ class Witness:
         return None if self.siblings.is_searched(now) else SEARCHING
 
     def find_silent(self, now: float) -> list[Endpoint]:
-        """Return the listed addresses outside of a working cluster that would hold up its next census."""
+        """Return the listed addresses outside the view that stay silent, and would block a later census."""
         horizon = now - SILENCE * tolerated_delay(self._context.settings)
         outsiders = self._find_outsiders(now) if self.is_cleared(now) else []
         return [one for one in outsiders if self._silent_since.get(one, inf) < horizon]
@@ -150,9 +160,10 @@ class Witness:
         return address not in self._listing.recent and self.siblings.is_unrelated(address)
 
     def order_seeds(self, seeds: Sequence[Endpoint], now: float) -> list[Endpoint]:
-        """Return the seeds with one first that can found a cluster, and that recognises itself.
+        """Return the seeds, reordered so that the first one is likely to be able to found a cluster.
 
-        A platform also lists replicas that have not started, and further addresses of each replica.
+        A platform also lists replicas that have not started, which go last. It may also list further
+        addresses of this process, which are replaced by its own.
         """
         context = self._context
         known = [context.me if seed in self._aliases else seed for seed in seeds]
@@ -164,7 +175,7 @@ class Witness:
     def on_list(
         self, addresses: Sequence[Endpoint], asked_at: float, now: float, details: Details = NO_DETAILS
     ) -> None:
-        """Handle an answer of the platform: conclude the last round, and begin the next."""
+        """Handle the witness's list: update the clearance, check for the cluster's end, and probe again."""
         context = self._context
         listing = self._listing
         was_listed, was_informed, before = bool(listing.addresses), listing.is_informed, set(listing.recent)
@@ -216,7 +227,7 @@ class Witness:
             self._seek_clearance(now)
 
     def on_entered(self, before: Configuration | None, now: float) -> None:
-        """Begin in another cluster, or anew after an eviction. ``before`` is the last configuration."""
+        """Reset the clearance on entering a cluster. ``before`` is this process's previous configuration."""
         view = self._context.configuration
         assert view is not None, "it has entered a cluster"
         if before is not None and before.cluster_id != view.cluster_id:
@@ -230,7 +241,10 @@ class Witness:
         self._questions.clear()
 
     def ask(self, now: float) -> None:
-        """Begin a round. One begins in each new cluster too, because a census must show it to the others."""
+        """Begin a round of probes to the listed addresses, for a census or to find a member with clearance.
+
+        A round begins in each new cluster too, because a census must show that cluster to the others.
+        """
         context, targets = self._context, self._choose_targets(now)
         self._asked_at, self._answers = now, {}
         self._silent_since = {one: self._silent_since.get(one, now) for one in targets}
@@ -247,7 +261,10 @@ class Witness:
         self._seek_clearance(now)
 
     def _suspend(self) -> None:
-        """Keep only the claim: no census has dropped this member, but a sibling may have begun to work."""
+        """Suspend the clearance after a lapse in which the platform kept listing this member.
+
+        No census can have dropped the member, so it keeps its claim. But a sibling may have begun to work.
+        """
         had_claim = self.has_claim
         self.revoke()
         self._may_resume = had_claim
@@ -292,7 +309,7 @@ class Witness:
         return self._is_fresh(self._vouched.get(view.cluster_id, -inf), now)
 
     def _is_fresh(self, asked_at: float, now: float) -> bool:
-        """Return whether answers are younger than any embargo that has ended since."""
+        """Return whether ``asked_at`` is so recent that no whole embargo can have passed since."""
         return now <= asked_at + tolerated_delay(self._context.settings)
 
     def _is_complete(self, now: float) -> bool:

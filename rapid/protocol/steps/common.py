@@ -96,7 +96,7 @@ def on_configuration_request(
 
 
 def on_other_name(parts: Parts, state: State, message: Named, token: Token, now: float) -> None:
-    """Tell a process whose cluster has another name only that."""
+    """Reject a message with another cluster name. A probe or a join request still gets a minimal answer."""
     context = parts.context
     context.outbox.reject("other_cluster_name", message.sender)
     if isinstance(message, ProbeAck) and isinstance(state, Membership):
@@ -124,7 +124,7 @@ def on_refused(parts: Parts, message: Message, reason: str, now: float) -> None:
 
 
 def wake_timeouts(parts: Parts, state: State, now: float) -> None:
-    """End a departure that takes too long, and warn or give up when joining does."""
+    """Close a node whose leave has timed out, and warn or give up if joining takes too long."""
     if parts.state is not state:
         return
     if state.leave is not None and now >= state.leave.due:

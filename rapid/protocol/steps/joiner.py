@@ -138,7 +138,7 @@ def on_snapshot_of_evicted(
 def on_join_request_of_evicted(
     parts: Parts, state: Rejoining, request: JoinRequest, token: Token, now: float
 ) -> None:
-    """Name former members: the joiner may be a seed that would otherwise found a second cluster."""
+    """Turn a joiner away, naming former members, so that a seed does not found a second cluster."""
     status = parts.replacement.vote(request, now) if state.has_ended else JoinStatus.NOT_A_MEMBER
     members = former_members(parts.context)
     common.turn_away(parts, request, token, "evicted from its cluster", status=status, members=members)

@@ -103,7 +103,10 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
 
 
 def compare(parts: Parts, state: Membership, theirs: Probe | ProbeAck, token: Token, now: float) -> bool:
-    """Return whether the peer is in the same epoch. If it is ahead, ask it for the missed cuts."""
+    """Act on the cluster, version and embargo in a peer's probe; return whether it is in the same epoch.
+
+    A peer that is ahead is asked for the missed cuts, and another cluster is ranked against this one.
+    """
     view, peer = state.configuration, theirs.sender
     if theirs.cluster_id != view.cluster_id:
         if theirs.cluster_id is not None and theirs.size:
@@ -157,7 +160,7 @@ def on_other_cluster(
 def on_new_cluster_forced(
     parts: Parts, state: Membership, notice: NewClusterForced, token: Token, now: float
 ) -> None:
-    """Follow into a forced cluster that lists this member. Any other member ranks it like every rival."""
+    """Switch to a forced cluster that lists this member. Otherwise treat that cluster as a rival."""
     context, theirs = parts.context, notice.configuration
     is_news = context.lineage.succeeds(theirs.cluster_id) is None
     if not parts.succession.accepts(notice, state.configuration, now):
