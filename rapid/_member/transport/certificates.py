@@ -13,7 +13,6 @@ from rapid._base.log import log
 from rapid._member.transport.algorithms import Doubt, list_doubts
 from rapid._member.transport.bundle import Bundle
 from rapid._member.transport.der import read_certificate
-from rapid._member.transport.trial import ask_grpc
 from rapid.errors import TLSError
 
 Path = str | os.PathLike[str]
@@ -53,7 +52,11 @@ def names_in(tls: Files, contents: Contents, is_reload: bool = False) -> Finding
     """
     server, client = (_context(tls, contents, server_side=server_side) for server_side in (True, False))
     findings, doubts = _try_handshake(server, client, tls, Bundle(*contents[:2], time.time()))
-    if doubts not in _accepted and (answer := ask_grpc(contents)) is not True:
+    if doubts in _accepted:
+        return findings
+    from rapid._member.transport.trial import ask_grpc  # an ordinary start does without its imports
+
+    if (answer := ask_grpc(contents)) is not True:
         field, problem = doubts[0]
         problem = f"{os.fspath(getattr(tls, field))} {problem}"
         if answer is False:
