@@ -211,7 +211,7 @@ class BulkJoin:
         if joined:
             self._backlog.clear()
         if sponsor is not None:
-            self._backlog.append(partial(self._answer_ward, entry) for entry in sponsor.cohort)
+            self._backlog.append(partial(self._answer_entry, entry) for entry in sponsor.cohort)
         if joined and self.crowd.size and sponsor is None:
             self._backlog.append(self._replay(self._answer))
         if cut is None:
@@ -311,7 +311,7 @@ class BulkJoin:
         reply = replies.waiting(self._context, self._attempt, request.attempt, self.size)
         self._context.outbox.answer(token, request.sender, reply)
 
-    def _answer_ward(self, entry: Entry, now: float) -> None:
+    def _answer_entry(self, entry: Entry, now: float) -> None:
         """Send the view to a joiner whose sponsor cannot, or refer a joiner that was not admitted."""
         assert self._epoch is not None, "the backlog ends with the membership"
         context, view, joiner = self._context, self._epoch.configuration, entry.member
