@@ -1,1 +1,1 @@
-"""What runs a ``Cluster`` in a real process: its thread, its transport and its services."""
+"""Runs a ``Cluster`` in a real process: its thread, its transport and its services."""

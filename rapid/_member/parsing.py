@@ -30,9 +30,9 @@ _QUOTE = "\"'`\u201c\u201d\u2018\u2019"
 _ITEM = rf"[\[(]*[{_QUOTE}]?(\[[^\[\]:]*:[^\[\]]*\]:\d+|[^\[\](){_QUOTE}]*)[{_QUOTE}]?[\])]*"
 """An item with the brackets and quotation marks of a list around it. Those of ``[::1]:7400`` belong to it."""
 _DECORATION = r"\s*((```|~~~)\w*|//.*|---|\.\.\.)\s*$|(\s*[-*](?=\s|$))+"
-"""A Markdown fence, a comment in JSON, the marks around a YAML document, and the bullets of a list."""
+"""A pattern for Markdown fences, JSON comments, YAML document markers and list bullets, which are skipped."""
 _NO_ADDRESS = {"null", "none", "nil", "<none>", "<nil>", "<pending>", "n/a", "-", "~"}
-"""What tools print for an instance that has no address yet."""
+"""The placeholders that tools print for an instance that has no address yet."""
 _HEADER = r"(?i:ips?|address(es)?|(host)?names?)|HOSTS?|\w*IpAddress|[A-Z_-]+[_-](IP|ADDRESS)"
 _TRUE, _FALSE = ("true", "yes", "on", "1", "t", "y"), ("false", "no", "off", "0", "f", "n")
 
@@ -173,7 +173,7 @@ def parse_address_lines(text: str, default_port: int | None = None) -> Iterator[
 
 
 def _parse_printed_address(text: str, default_port: int | None) -> Endpoint:
-    """Parse an address among other output, where any word would otherwise pass as a host."""
+    """Parse an address in a tool's output, and reject words that cannot be host names."""
     address = parse_address(text, default_port)
     if _is_address(address.host):
         return address

@@ -1,4 +1,7 @@
-"""Imports the runtime in a parent process, so that its forked children start sooner."""
+"""Imports the runtime in a parent process, so that its forked children start sooner.
+
+Imports take most of a member's start-up time, and without this module each worker repeats them.
+"""
 
 import sys
 from contextlib import suppress

@@ -1,1 +1,49 @@
-"""Runs a member: its thread, its clock, its state file, and the delivery of its changes."""
+"""Runs a member: its thread, its clock, its state file, and the delivery of its changes.
+
+The protocol does no I/O, so this package gives it a thread, a port and a clock. All members of a process
+share one event loop, which runs on the *library's thread*. A callback that blocked that loop would get them
+all removed, so callbacks run elsewhere.
+
+From a decided view to the application's callback
+-------------------------------------------------
+
+This continues the tour in :mod:`rapid.protocol`, where ``transitions.install`` has just put an ``Installed``
+event into the node's outbox. On the library's thread:
+
+1. ``Driver._turn`` has passed a message or a timeout to the node. It now takes the outputs from
+   ``Node.drain``, and ``Driver._do`` carries out each one: it saves the state, sends a message or reports an
+   event.
+2. ``MemberRun._handle_event`` receives the event. ``ChangeTranslator.change`` turns it into a public
+   ``ViewChange`` or ``ViewGap``, and ``Journal.record`` adds the reason for each removal.
+3. ``LeaseClient.on_installed`` notes the new version, before any exclusive work sees the view.
+4. ``Feed.publish`` stores the view, which ``cluster.view`` returns from now on. ``Reader.put`` appends the
+   change to each reader's queue, and wakes the reader's event loop.
+
+On the application's event loop:
+
+5. The readers of singletons, shards and locks have priority, and take the change first. ``Reader.take``
+   withholds it from the other readers until those have asked for their next change.
+6. ``Subscription._take_change`` gets the change from its own reader, and lists the calls to make: one for
+   ``subscribe``, and those of ``Differences.list_calls`` for ``watch``.
+7. ``Subscription._call`` calls the application's callback, and awaits it if it is async.
+
+Requests such as ``Cluster.update`` go the other way. ``MemberRun`` schedules them with ``Driver.call``, and
+returns a future that a later event completes.
+
+The modules
+-----------
+
+- Running the node: ``member_run``, ``driver``, ``inbox``, ``options``, ``state_file``, ``loop_thread``,
+  ``loading``, ``foreign_logs`` and ``gil/``.
+- Starting and stopping: ``lifetime``, ``leave_budget``, ``farewells``, ``sigterm`` and ``process_exit``.
+- Delivering changes: ``feed``, ``subscription``, ``returned_futures``, ``slow_subscribers`` and
+  ``view_waits``.
+- Finding addresses: ``seeds``, ``srv_records``, ``seed_command``, ``witness``, ``listed_names``,
+  ``kubernetes/``, ``advertise`` and ``own_host``.
+- Seeds in a directory: ``directory``, ``home_directory``, ``directory_proofs`` and ``presence``.
+- Running the application's checks: ``health_checks``, ``self_checker``, ``sickness`` and ``contained``.
+- Serving features: ``services/``, ``member_services``, ``running`` and ``announcer``. The code calls a
+  feature's context, such as ``async with rapid.shards(...)``, a *block*.
+- Explaining problems: ``watchdog``, ``stall_watch``, ``disk_watch``, ``causes``, ``conditions``, ``journal``,
+  ``event_log``, ``member_report``, ``member_listing``, ``own_ports`` and ``reloaders``.
+"""

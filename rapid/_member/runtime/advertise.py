@@ -25,11 +25,11 @@ from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.settings import Settings
 
 AUTO = Endpoint("", 0)
-"""Stands for ``"auto"``. No valid address has an empty host."""
+"""The placeholder endpoint for ``advertise="auto"``. No valid address has an empty host."""
 DETECTION_TIMEOUT = 25.0
-"""The most seconds to wait for a seed with a route. It is below the time that binding may take."""
+"""The most seconds to wait for a seed to which this host has a route. It is below ``BIND_TIMEOUT``."""
 _ANYWHERE = ("198.51.100.1", "2001:db8::1")
-"""Addresses for documentation, which only a default route covers."""
+"""Addresses that are reserved for documentation, so that only a default route leads to them."""
 _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC = 72, 2  # of Linux
 
 
@@ -97,7 +97,7 @@ async def _detect_by_seeds(
 
 
 async def _choose(bound: Endpoint, seeds: list[Endpoint], look_up: LookUp | None) -> tuple[str, str] | None:
-    """Return the host to advertise and the reason, or None when these seeds do not show it."""
+    """Return the host to advertise and the reason, or None if none of these seeds has a usable route."""
     # a host's own name often resolves to loopback, so only localhost and loopback addresses count as local
     remote = [seed for seed in seeds if not is_loopback(seed.host)]
     for seed in remote or seeds:
@@ -118,13 +118,16 @@ async def _choose(bound: Endpoint, seeds: list[Endpoint], look_up: LookUp | None
 
 
 async def _is_mapped_to_loopback(name: str) -> bool:
-    """Return whether this is the machine's own name, and resolves only to loopback addresses."""
+    """Return whether ``name`` is this machine's own name, and resolves only to loopback addresses."""
     hosts = await resolve_host(name) if is_own_name(name) else []
     return bool(hosts) and all(map(is_loopback, hosts))
 
 
 def _choose_interface(bound: Endpoint, name: str) -> tuple[str, str]:
-    """Return the host to advertise and the reason, when neither a seed nor the host's name shows it."""
+    """Choose the host to advertise from the network interfaces, because ``name`` resolves to loopback.
+
+    Returns the host and the reason for the choice.
+    """
     if not is_wildcard(bound.host):
         return bound.host, "the only address that the member listens on"
     hosts = list_interface_addresses()

@@ -1,4 +1,4 @@
-"""Puts the offers of a member's blocks into its metadata, with few view changes for many blocks."""
+"""Publishes the offers of a member's contexts in its metadata, and batches them into few view changes."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 LINGER = 1.0
-"""Seconds for which the offer of an ended block stays announced. A program that exits has left by then, and
-saves a view change."""
+"""Seconds for which an offer stays in the metadata after its context has exited. A program that is ending has
+left the cluster by then, which saves a view change."""
 FEW_BLOCKS = 8
 """Up to this many offers, each change is announced at once."""
 QUIET = 0.03
 """With more offers, the seconds without a change after which all changes are announced together."""
 QUIET_ROUNDS = 30
-"""The most times that further changes put an announcement off."""
+"""The most times that further changes of the offers can postpone an announcement."""
 
 _MARKS = frozenset((OFFERS, PACKED_OFFERS, *IDLE))
 
 
 class Announcer:
-    """Collects the offers of one member. Thread-safe.
+    """Collects the offers of one member's contexts, and has the cluster agree on them. Thread-safe.
 
     Args:
         member: Has the members agree on the metadata that :meth:`with_marks` returns.
@@ -46,14 +46,15 @@ class Announcer:
         self._lock = Lock()
         self._offers: dict[object, Offer] = {}
         self._expiring: dict[object, None] = {}
-        """The keys of the active offers whose blocks have ended."""
+        """The keys of the active offers whose contexts have exited."""
         self._changes = 0
         self._next: Future[View] | None = None
-        """The announcement that has not begun yet."""
+        """The future of the next announcement, which still collects changes; None if none is scheduled."""
         # only on the library's thread
         self._idle = idle
         self._worked = False
-        """Whether an exclusive block was announced. Until then the idle mark is the application's choice."""
+        """Whether exclusive work was ever offered. Until then, the application's metadata decides whether the
+        member is marked as idle."""
         self._level = 0
         self._sick: str | None = None
         self._announced: tuple[Offer, ...] = ()
@@ -61,7 +62,7 @@ class Announcer:
 
     @property
     def has_many(self) -> bool:
-        """Whether the member has more than a few offers."""
+        """Whether the member has more than ``FEW_BLOCKS`` offers, so that changes are batched."""
         return max(len(self._offers), len(self._announced)) > FEW_BLOCKS
 
     def offer(self, key: object, offer: Offer | None) -> Future[View]:
@@ -84,7 +85,7 @@ class Announcer:
         return announced
 
     def let_expire(self, key: object) -> None:
-        """Withdraw the offer of an ended block soon."""
+        """Withdraw the offer of a context that has exited, after ``LINGER`` seconds."""
         with self._lock:
             if (offer := self._offers.pop(key, None)) is None:
                 return
@@ -97,23 +98,29 @@ class Announcer:
     # the remaining methods run on the library's thread
 
     def on_installed(self, level: int) -> None:
-        """Take the level of a new view. That view may give items to an ended block, whose offer must go."""
+        """Record a new view's protocol level, and withdraw the active offers of exited contexts.
+
+        The view may assign items to those contexts, and nobody would run them.
+        """
         self._level = level
         for key in self._expiring.copy():
             self._withdraw(key)
 
     def set_sick(self, reason: str | None) -> None:
-        """Have :meth:`with_marks` mark the member as sick, or no longer. A sick member takes no items."""
+        """Set the reason why the member is sick, or None. A sick member's exclusive offers are inactive."""
         self._sick = reason
         self._plain, self._packed = encode_offers(self._list_standing()), ""
 
     def _list_standing(self) -> list[Offer]:
-        """Return the announced offers as the views show them. Every release skips an inactive one."""
+        """Return the announced offers, with the exclusive ones inactive while the member is sick.
+
+        No release of the library assigns items to an inactive offer.
+        """
         paused = EXCLUSIVE_KINDS if self._sick else ()
         return [one._replace(active=False) if one.kind in paused else one for one in self._announced]
 
     def with_marks(self, metadata: Mapping[str, str]) -> dict[str, str]:
-        """Return the metadata with the announced offers in place of earlier ones.
+        """Return the metadata with the library's entries for offers, sickness and idleness up to date.
 
         Raises:
             MetadataError: The offers do not fit.
@@ -150,7 +157,7 @@ class Announcer:
         with self._lock:
             announced, self._next = self._next, None
             offers = dict.fromkeys(self._offers.values())
-        # an inactive offer without a hand-off time adds nothing to its active twin
+        # an inactive offer without a hand-off time is redundant if the same offer is also active
         self._announced = tuple(
             one for one in offers if one.active or one.handoff or one._replace(active=True) not in offers
         )

@@ -26,12 +26,12 @@ NO_MAJORITY = (
     "this process ran, but no majority of the voters answered in time; check the network, and whether they"
     " are busy"
 )
-"""The cause of a late lease for which the member knows no other."""
+"""The cause that is reported for a late lease renewal when the member knows no better one."""
 NO_DURABLE_MAJORITY = (
     "this process ran, but no majority of the voters answered in time; they may have waited for their state"
     " files, so run `rapid status` to find the cause"
 )
-"""The same where voters are durable. Only a voter itself knows whether its disk is slow."""
+"""Replaces ``NO_MAJORITY`` if voters have state files. Only a voter itself knows whether its disk is slow."""
 FASTER_DISK = "move the file to a faster disk, or raise lease"
 
 ENDED = Reason(
@@ -82,7 +82,7 @@ def _explains_silence(error: str) -> bool:
 
 
 def list_errors(seed_errors: Mapping[str, str]) -> list[str]:
-    """Return each error behind the seed or provider that has it."""
+    """Return each look-up error, prefixed with the seed or provider that it concerns."""
     return [Reason(f"{what}: {error}", error) for what, error in seed_errors.items()]
 
 
@@ -110,7 +110,11 @@ def explain_slow_write(file: str, seconds: float) -> str:
 
 
 def explain_gil_wait(how_long: str, obstacle: str | None, settings: str) -> str:
-    """Describe the library's wait for the GIL, with its remedies: an ``obstacle``, and other ``settings``."""
+    """Describe the library's wait for the GIL, with remedies.
+
+    ``obstacle`` says how to let the library shorten the switch interval, if it may not. ``settings`` says
+    which settings would make the wait harmless.
+    """
     remedy = f"move long calls to another process (spawn or forkserver), or {settings}"
     remedies = f"{obstacle}; otherwise {remedy}" if obstacle else remedy
     return f"the interpreter was busy: the library waited for the GIL for {how_long}; {remedies}"
@@ -125,7 +129,7 @@ def explain_outage(outages: Mapping[Endpoint, Outage]) -> str | None:
 
 
 def explain_verdict(verdict: str | None) -> str | None:
-    """Describe the reason in the reports about this member, unless it only says that no answer came."""
+    """Describe the reason for which observers reported this member; None if it only failed to answer."""
     is_telling = verdict in ("unhealthy", "starved", "replaced")
     if not (verdict and is_telling):
         return None
@@ -134,18 +138,18 @@ def explain_verdict(verdict: str | None) -> str | None:
 
 
 def explain_silence(me: Endpoint) -> str:
-    """Describe an eviction for which the member knows no cause of its own."""
+    """Describe an eviction for which this member has found no specific cause."""
     return (
         f"its observers got no answer at {me}, or their health check failed; check firewalls and packet loss"
     )
 
 
 def list_failures(failures: Mapping[Endpoint, str]) -> str:
-    """Name some peers, each with the error of its connection."""
+    """Return a text that names the first few peers, each with the error of its connection."""
     return list_some(f"{peer} ({failures[peer]})" for peer in sorted(failures))
 
 
 def list_some(items: Iterable[object]) -> str:
-    """Name the first few items, and count the others."""
+    """Return a text that names the first ``NAMED`` items, and counts the others."""
     names = [str(item) for item in items]
     return ", ".join(names[:NAMED]) + (f" and {len(names) - NAMED} more" if len(names) > NAMED else "")

@@ -1,4 +1,4 @@
-"""The part of a member's status that no change reports."""
+"""The parts of a member's status that cannot be derived from its views and other published changes."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from rapid.views.view import Change, Evicted, QuorumRestored, ViewChange, ViewGa
 
 
 class Conditions:
-    """The findings of the node, the watchdog and the features about one member. Any thread may set one."""
+    """The problems that the node, the watchdog and the features have found. Any thread may set one."""
 
     def __init__(self) -> None:
         self.hangs: dict[object, str] = {}
-        """The blocks whose event loops do not respond, each with a description."""
+        """A description of each context whose event loop does not respond."""
         self.problems: dict[object, str] = {}
         """Descriptions of work that does not run as it should, although the member is ready."""
         self.confirmed: bool = True
@@ -27,19 +27,22 @@ class Conditions:
         self.unreachable: tuple[Endpoint, ...] = ()
         self.tls_warnings: tuple[str, ...] = ()
         self.blocked: str | None = None
-        """Why the work of a healthy member cannot be served."""
+        """Why this member's exclusive work or locks cannot proceed, although the member is healthy."""
         self.sick: str | None = None
         """Why the member fails its self-check."""
         self.health_check_differs: tuple[Endpoint, ...] = ()
         self.delay: str | None = None
         """Why the member has not joined yet, or was evicted."""
         self.founding_problem: str | None = None
-        """Why no cluster has replaced this member's ended one, with a remedy."""
+        """Why no new cluster was founded after this member's cluster lost its voters, with a remedy."""
         self.admin_url: str | None = None
-        """Where the member's page and commands are served, if it knows."""
+        """The URL of the member's admin page and commands, if it is known."""
 
     def follow(self, change: Change, *, confirmed: bool) -> None:
-        """Drop the conditions that a change outdates. ``confirmed`` applies to its view."""
+        """Reset the conditions that a change outdates.
+
+        ``confirmed`` is False for a view from the state file that no majority has confirmed yet.
+        """
         match change:
             case ViewChange() | ViewGap():
                 self.confirmed, self.missing = confirmed, VotersMissing((), 0)
@@ -49,7 +52,7 @@ class Conditions:
                 self.missing = VotersMissing((), 0)
 
     def add_to(self, found: MemberStatus) -> MemberStatus:
-        """Return a status with these conditions. The first one that applies gives the reason."""
+        """Return ``found`` with these conditions added. The first one that applies sets its ``reason``."""
         if not self.confirmed and found.state is MemberState.HEALTHY:
             found = replace(found, state=MemberState.QUORUM_LOST)
         if self.degraded or self.seats or self.unreachable or self.tls_warnings:

@@ -13,7 +13,7 @@ from rapid.detection.failure_detector import FailureDetector, FailureDetectorFac
 from rapid.errors import SettingsError
 
 DETECTOR_REPLACED = "the failure detector raised and is replaced by the default one"
-"""The event in the log. It is logged for the first failure detector of a member; the others are counted."""
+"""The log event for a member's first replaced failure detector. Later replacements are only counted."""
 
 
 def contained(
@@ -40,7 +40,8 @@ def _warn_of_none(name: str) -> None:
 class ContainedDetector:
     """A failure detector of the application. The default one replaces it as soon as it raises.
 
-    The protocol reads the verdict at any time. This asks for it only when :class:`FailureDetector` says so.
+    The protocol may read ``faulty`` at any time, so this wrapper caches it. It reads the application's
+    ``faulty`` only after a missed probe, or after any probe while the subject counts as faulty.
     """
 
     def __init__(
@@ -50,14 +51,13 @@ class ContainedDetector:
         self._default = default
         self._failed = failed
         self.faulty = False
-        """The verdict. After a replacement the default detector starts without a history."""
+        """Whether the subject counts as failed. A replacement detector starts without a history."""
         try:
             self._failure_detector = make()
         except BaseException as error:
             self._replace(error)
 
     def record(self, answered: bool, now: float) -> None:
-        """Record the outcome of a probe."""
         try:
             self._record(answered, now)
         except BaseException as error:
@@ -80,7 +80,7 @@ class ContainedDetector:
         if not self._failed():
             return
         if isinstance(error, TypeError | AttributeError | SettingsError):
-            # a slip in the class, which its author must see without a log configuration
+            # a bug in the application's class, which its author must see even without a log configuration
             log.report(WARNING, DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)
         else:
             log.warning(DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)

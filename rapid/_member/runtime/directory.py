@@ -30,36 +30,37 @@ if TYPE_CHECKING:
 
 SUFFIX = ".member"
 FORMAT = 2
-"""The version of a member's file. From 2 on, it says whether work may outlive the lock."""
+"""The version of the format of a member's file. From 2 on, the file says whether the member's exclusive work
+may continue after its lock is released."""
 KEPT_DEAD = 60.0
-"""Seconds since its last change for which the file of an ended member stays, so that the others open it."""
+"""Seconds for which an exited member's file is kept after its last change, so that the others can read it."""
 ENDED_LIMIT = 4096
-"""Node ids of ended members that a member remembers."""
+"""The most node ids of exited members that a member remembers."""
 SIZE_LIMIT = 1 << 20
 LINES_LIMIT = 20_000
-"""The most lines that are read of one file. A member's own reach ``SIZE_LIMIT`` first."""
+"""The most lines that are read from one file. A file that a member wrote reaches ``SIZE_LIMIT`` first."""
 MALFORMED_LIMIT = 16
 """Malformed lines after which the rest of a file is skipped."""
 HEARTBEAT = 2.0
 """Seconds between the updates of a seed's modification time."""
 STALE_AFTER = 3 * HEARTBEAT
-"""Seconds without one after which a seed comes last, so that another one founds the cluster."""
+"""Seconds without a heartbeat after which a seed is listed last, so that another seed founds the cluster."""
 
 
 class _Entry:
-    """The file of a member. It is kept open, so that only the member's end can make it seem free."""
+    """A reader of one member's file. It stays open, so a deleted file is not mistaken for an exit."""
 
     def __init__(self, path: Path) -> None:
         self.file = WatchedFile(path)
         self.fields: dict[str, Any] = {}
         self.node_ids: list[NodeId] = []
         self.is_malformed = False
-        """Whether something was skipped. Such a file proves nothing about its member's work."""
+        """Whether any content was skipped. The file then cannot prove that its member's work has ended."""
         self._path = path
         self._size = self._lines = self._malformed = 0
 
     def read(self) -> None:
-        """Take in the lines that were completed since the last call."""
+        """Parse the lines that were appended to the file since the last call."""
         size = self.file.stat().st_size
         if (new := min(size, SIZE_LIMIT) - self._size) <= 0:
             return
@@ -80,7 +81,7 @@ class _Entry:
             self._report("it has no complete line")
 
     def _take(self, line: bytes) -> bool:
-        """Take in one line, and return whether it is valid."""
+        """Parse one line into ``fields`` and ``node_ids``, and return whether it is valid."""
         try:
             fields = json.loads(line)
             node_ids = [NodeId.parse(one) for one in fields.get("node_ids", ())]
@@ -98,7 +99,7 @@ class _Entry:
             log.report(logging.WARNING, "a malformed file is skipped", path=str(self._path), reason=reason)
 
     def is_stale(self) -> bool:
-        """Return whether the member's heartbeat has stopped. Those of 0.3.0 have none."""
+        """Return whether the member's heartbeat has stopped. Always False for 0.3.0, which has none."""
         return "beats" in self.fields and self.file.stat().st_mtime < wall_clock_ns() / 1e9 - STALE_AFTER
 
     def seed(self) -> Endpoint | None:
@@ -108,7 +109,7 @@ class _Entry:
 
 
 class _Files:
-    """A locked file of this process, and the files of the others that have the same suffix."""
+    """This process's locked file in a directory, and readers of all files with the same suffix."""
 
     def __init__(self, path: Path, cluster_name: str | None, suffix: str) -> None:
         self._path = path
@@ -138,7 +139,7 @@ class _Files:
         self._lines = _line(cluster_name=self._cluster_name, machine=find_machine(), **fields)
 
     def _ours(self) -> list[_Entry]:
-        """Return the living files of this cluster, the oldest first."""
+        """Return the files of this cluster's running processes, the oldest first."""
         entries = [entry for _, entry in sorted(self._entries.items())]
         return [one for one in entries if self._cluster_name in (None, one.fields.get("cluster_name"))]
 
@@ -154,7 +155,7 @@ class _Files:
         self._locks.append(LockedFile(self._path / self._name, self._lines))
 
     def _scan(self) -> list[_Entry]:
-        """Open the new files, and return those whose lock has become free."""
+        """Open the new files in the directory, and return the entries whose process has exited since."""
         try:
             with os.scandir(self._path) as files:
                 names = [file.name for file in files if file.name.endswith(self._suffix) and file.is_file()]
@@ -189,14 +190,14 @@ class _Files:
     def _delete_dead(self, age: float) -> None:
         for name in self._dead:
             with suppress(OSError):
-                # the name's time tells a member's file from any other
+                # only a member's file has a name that begins with a timestamp
                 is_ours = name[:20].isdigit() and name[20:21] == "-"
                 if is_ours and (not age or (self._path / name).stat().st_mtime < wall_clock_ns() / 1e9 - age):
                     (self._path / name).unlink()
 
 
 class Registration(_Files):
-    """One member's file in a directory, and what it has learned from the others. A seed provider.
+    """A seed provider that registers one member in a directory, and reads the other members' files.
 
     It reads and writes on the library's thread, as the state file does: the directory is on a local disk.
     """
@@ -204,12 +205,12 @@ class Registration(_Files):
     def __init__(self, path: Path, cluster_name: str | None, *, only_sends: bool = False) -> None:
         super().__init__(path, cluster_name, SUFFIX)
         self.ended = BoundedDict[NodeId, bool](ENDED_LIMIT)
-        """The node ids of members that have ended for good, as of the last look-up, and whether their work
-        has ended with them."""
+        """The node ids of the members that had exited at the last look-up, each with whether its exclusive
+        work has provably ended too."""
         self._has_doubtful_end = False
-        """Whether a member has ended whose file proves nothing: an older one, or one of another machine."""
+        """Whether a member has exited whose file proves nothing, such as one of another machine."""
         self.is_settled: Callable[[], bool] = lambda: False
-        """Returns whether the member must look for no other cluster than the one that it is in."""
+        """Returns whether the member must stop looking for other clusters, and be its own only seed."""
         self._only_sends = only_sends
         self._me: list[Endpoint] = []
         self._is_seed = False
@@ -223,7 +224,7 @@ class Registration(_Files):
         try:
             self._note_ends()
             self._require_one_network(me)
-            if not self._entries:  # nobody is left to learn of these ends
+            if not self._entries:  # no running member still needs to read the files of exited ones
                 self._delete_dead(0.0)
             self._create()
         except BindError:
@@ -232,14 +233,17 @@ class Registration(_Files):
             raise self._explain(error) from error
 
     def update(self, node_ids: tuple[NodeId, ...], *, is_seed: bool) -> None:
-        """Record the node ids that end with this process, before any other member hears of them."""
+        """Write this process's node ids, and whether it is a seed, to its file.
+
+        Call it before any other member can hear of a new node id.
+        """
         is_seed &= not self._only_sends
         if (node_ids, is_seed) != (self._node_ids, self._is_seed) and self._locks:
             self._node_ids, self._is_seed = node_ids, is_seed
             self.state(node_ids=[str(node_id) for node_id in node_ids], seed=is_seed)
 
     def state(self, **fields: object) -> None:
-        """Add a line to this member's file."""
+        """Append these fields to this member's file, as one line of JSON."""
         self._lines += (line := _line(**fields))
         for file in tuple(self._locks):
             file.append(line)
@@ -254,13 +258,13 @@ class Registration(_Files):
             yield str(member.endpoint) in endpoints or member.node_id in self.ended
 
     def has_stopped_work(self, node_id: NodeId) -> bool:
-        """Return whether a process has ended, and all its work with it."""
+        """Return whether the directory proves that a member has exited and its work has stopped."""
         if node_id not in self.ended:
             self._note_ends()
         return self.ended.get(node_id, False)
 
     def are_all_shown(self) -> bool:
-        """Return whether each process that was seen here shows its cluster by a lock, once it has one."""
+        """Return whether every process seen here takes a ``Presence`` lock when it is in a cluster."""
         self._note_ends()
         return not (self._has_doubtful_end or self._unreadable) and all(map(_is_provable, self._ours()))
 
@@ -326,15 +330,15 @@ class Registration(_Files):
 
 
 class Claim(_Files):
-    """A record that a process publishes in the directory for as long as it runs."""
+    """A file with fields that a process publishes in the directory for as long as it runs."""
 
     def __init__(self, path: Path, cluster_name: str) -> None:
         super().__init__(path, cluster_name, ".claim")
 
     def make(self, **fields: object) -> list[dict[str, Any]]:
-        """Return the fields of all claims of this cluster, this one included. Raises :class:`BindError`.
+        """Publish this process's claim, and return the fields of all claims of this cluster, itself included.
 
-        It writes before it reads, so of two processes at least one sees the other.
+        It writes before it reads, so of two processes at least one sees the other. Raises :class:`BindError`.
         """
         self._prepare(**fields)
         try:

@@ -1,4 +1,4 @@
-"""Proves from a directory's locks that nobody else works, so that no lease must be waited out.
+"""Proves from a directory's file locks that no other cluster is working, so that work need not be delayed.
 
 docs/internals/ownership.md has the rules, under "With a directory".
 """
@@ -26,9 +26,10 @@ if TYPE_CHECKING:
 
 
 class DirectoryProofs:
-    """Keeps the evidence about this member up to date, and reads that of the others.
+    """Maintains this member's locks and files in the directory, and checks those of other processes.
 
-    Work that the locks do not cover leaves a *mark*, an empty file. It must exist before that work begins.
+    If work may run that no lock reveals, an empty file, the *mark*, says so. It must exist before that work
+    begins.
     """
 
     def __init__(self, registration: Registration, path: Path, cluster_name: str) -> None:
@@ -38,30 +39,33 @@ class DirectoryProofs:
         self._path = path
         self._presence = Presence(path, cluster_name)
         self._lasting_mark = f"{xxh64_hexdigest(cluster_name.encode())}.unproven"
-        # the clock in the name of a brief mark starts anew with the machine
+        # the name of a temporary mark contains a time of the machine's clock, which restarts at each boot
         self._brief_mark = f"{xxh64_hexdigest(f'{find_machine()} {cluster_name}'.encode())}.until-"
         self._lock = Lock()
         self._cluster_id = ""
         self._is_shown = self._is_outlived = self._is_marked = False
 
     def follow(self, event: Installed) -> None:
-        """Take a view, before any lease on it can be asked for or granted."""
+        """Update the locks and marks for a new view, before a lease on it can be requested or granted."""
         configuration, cut, knows = event.configuration, event.cut, self._registration.knows
         if (cluster_id := str(configuration.cluster_id)) != self._cluster_id:
             self._cluster_id, self._is_shown = cluster_id, False
-            with suppress(OSError):  # the others cannot lock either, or see in its file that it has not
+            with suppress(OSError):  # the others cannot lock either, or read the failure from is_shown
                 self._presence.enter(cluster_id, leaves_others=clock() >= self.leased_until)
                 self._is_shown = True
             self._registration.state(is_shown=self._is_shown)
         if cut is not None:
             has_outsider = not all(knows(cut.joined))
-        else:  # whoever has admitted an outsider has left the mark, unless this is a cluster of outsiders
+        else:  # the member that admitted an outsider has left the mark, unless all others are outsiders
             has_outsider = configuration.size > 1 and sum(knows(configuration.members)) <= 1
         if has_outsider:
             self._mark("a member has joined by address")
 
     def is_only_cluster(self, cluster_id: ClusterId) -> bool:
-        """Return whether no work of another cluster can run. Each process locks before it looks."""
+        """Return whether no other cluster can be doing exclusive work.
+
+        Each process takes its own lock before it checks, so of two clusters at least one sees the other.
+        """
         try:
             is_only = self._is_shown and self._presence.is_only(str(cluster_id))
             # in this order: a member that closes leaves its mark first, and then frees its locks
@@ -70,7 +74,7 @@ class DirectoryProofs:
             return False
 
     def _mark(self, reason: str) -> None:
-        """Make all later founders wait, because this service has work that no lock covers."""
+        """Create the permanent mark, which makes all later new clusters wait for old leases to expire."""
         if not self._is_marked:
             self._is_marked = True
             if self._create(path := self._path / self._lasting_mark):
@@ -89,7 +93,7 @@ class DirectoryProofs:
                 self._is_outlived = True
 
     def close(self, *, works_on: bool) -> None:
-        """Free all locks. With ``works_on`` the application may still clean up under its lease."""
+        """Release all locks. With ``works_on``, first record that work may run until the lease expires."""
         with self._lock:
             try:
                 if works_on and clock() < self.leased_until:

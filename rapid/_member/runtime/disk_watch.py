@@ -21,9 +21,10 @@ if TYPE_CHECKING:
     from rapid.settings import Settings
 
 NOTABLE, KEPT = 0.05, 512
-"""The seconds from which a write is remembered, and the number of such writes."""
+"""The seconds from which a write is recorded, and the most writes that are kept."""
 SLOW, SLOW_AT_LEAST = 0.1, 0.25
-"""The share of the lease from which a write is slow, and the fewest seconds. A view takes several writes."""
+"""A write is slow from this fraction of the lease on, but never below this many seconds. Each view takes
+several writes."""
 WARN_EVERY = 60.0
 """The fewest seconds between two warnings, unless the second write takes twice as long."""
 
@@ -36,7 +37,7 @@ class _Write:
 
 
 class DiskStall(NamedTuple):
-    """Writes in close succession: their end and total seconds, and the file and seconds of the longest."""
+    """A run of consecutive writes: its end and total seconds, and the file and seconds of its longest."""
 
     ended_at: float
     seconds: float
@@ -48,11 +49,11 @@ class DiskStall(NamedTuple):
 
 
 _writes = WeakKeyDictionary[asyncio.AbstractEventLoop, deque[_Write]]()
-"""The notable writes of each library loop. The last one may be in progress."""
+"""The writes of at least ``NOTABLE`` seconds on each library loop. The last one may be in progress."""
 
 
 class DiskWatch:
-    """One member's account of the writes on its ``loop``. Any thread may ask for the stalls."""
+    """Times one member's writes, and lists the slow writes of all members on ``loop``, for any thread."""
 
     def __init__(
         self,
@@ -71,7 +72,7 @@ class DiskWatch:
 
     @contextmanager
     def time_write(self, file: str | os.PathLike[str]) -> Iterator[None]:
-        """Time a block that writes this file, on the library's thread."""
+        """Time the ``with`` block in which the library's thread writes this file."""
         if self._gil is not None:
             self._gil.read(monotonic())
         self._writes.append(write := _Write(os.fspath(file), self._clock()))
@@ -105,7 +106,7 @@ class DiskWatch:
             )
 
     def list_stalls(self, within: float) -> list[DiskStall]:
-        """Return the stalls of the last ``within`` seconds."""
+        """Return the runs of writes that have blocked the library's thread in the last ``within`` seconds."""
         now, stalls = self._clock(), list[DiskStall]()
         for write in self._writes.copy():
             ended_at = min(write.ended_at, now)

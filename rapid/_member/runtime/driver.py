@@ -1,4 +1,17 @@
-"""The driver: passes inputs to a node, carries out its outputs, and runs its timer."""
+"""The driver: passes inputs to a node, carries out its outputs, and runs its timer.
+
+A ``Node`` does no I/O and has no lock. But its inputs come from streams, timers, seed look-ups and the
+application's threads, and two simultaneous inputs would corrupt its state.
+
+So every input passes through ``Driver._turn``, on the library's thread. A turn gives the node one input,
+carries out all outputs in order, and sets the timer for the node's next deadline. It never awaits. Even the
+state file is written synchronously, so no vote is sent before it is stored. Slow jobs, such as look-ups and
+health checks, run as tasks, and their results are new inputs. If the node raises, the member is closed,
+because the node's state may be inconsistent.
+
+Running the node on the application's event loop would need no thread. But a blocking call in the application
+would then leave probes unanswered, and the other members would remove this one.
+"""
 
 from __future__ import annotations
 
@@ -110,7 +123,7 @@ class Driver:
         self._known_as: Endpoint | None = None
         self._seeds: Sequence[Endpoint] = ()
         self._silent_seeds: list[Endpoint] = []
-        """The seeds that were silent at the founding, while their refusals may still arrive."""
+        """The seeds that had not answered when this member founded a cluster. They may yet refuse."""
         self._happened = happened
         self._ended = ended
         self._stopping = asyncio.Event()
@@ -155,7 +168,7 @@ class Driver:
     def join(self) -> None:
         """Resolve the seeds and join through them; without seeds, start a cluster. Thread-safe.
 
-        A process that has the state of a member goes on as that member instead.
+        A process that has loaded a member's state file resumes as that member instead.
         """
         self.call(self._begin)
         if self.restored is not None:
@@ -170,11 +183,11 @@ class Driver:
         self.call(lambda: self._turn(lambda core, now: core.force_new_cluster(now)))
 
     def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
-        """Make the node ask for an update. Only on the driver's thread."""
+        """Have the node request new metadata or a change of its vote. Only on the driver's thread."""
         self._turn(lambda core, now: core.update(now, metadata=metadata, votes=votes))
 
     def use_lease(self, used: bool) -> None:
-        """Make the node keep a lease, or no longer. Only on the driver's thread."""
+        """Have the node start or stop renewing its lease. Only on the driver's thread."""
         self._uses_lease = used
         self._turn(lambda core, now: core.use_lease(used, now))
 
@@ -184,11 +197,11 @@ class Driver:
             self._proofs.share_deadline()
 
     def has_stopped_work(self, node_id: NodeId) -> bool:
-        """Return whether a member has provably ended with all its work. Only on the driver's thread."""
+        """Return whether a directory proves that a member and its work have ended. Driver's thread only."""
         return self._registration is not None and self._registration.has_stopped_work(node_id)
 
     def release(self, cluster_id: str, version: int) -> None:
-        """Pass a release of the application on to the node. Only on the driver's thread."""
+        """Tell the node that all work which this view reassigns has stopped. Only on the driver's thread."""
         self._turn(lambda core, now: core.release(ClusterId.parse(cluster_id), version, now))
 
     def call_node(self, step: Callable[[Node, float], None]) -> None:
@@ -225,7 +238,7 @@ class Driver:
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the node takes no inputs any more."""
+        """Whether the driver is stopping, and so passes no more inputs to the node."""
         return self._stopping.is_set()
 
     def counts(self) -> Counter[str]:
@@ -241,7 +254,7 @@ class Driver:
         return self._counts[what]
 
     def seed_errors(self) -> dict[str, str]:
-        """Explain to people why seeds cannot be reached, if known. Only on the driver's thread."""
+        """Return the known error for each unreachable seed. Only on the driver's thread."""
         found = self._discovery.seed_errors() if self._discovery is not None else {}
         for seed in self._seeds:
             if self._transport is not None and (last_error := self._transport.last_error(seed)):
@@ -254,7 +267,7 @@ class Driver:
             self._loop.call_soon_threadsafe(function)
 
     def call_later(self, delay: float, function: Callable[[], object]) -> None:
-        """The same after ``delay`` seconds."""
+        """Schedule a function on the driver's event loop after ``delay`` seconds. Thread-safe."""
         self.call(lambda: self._loop.call_later(delay, function))
 
     # the remaining methods run on the driver's thread
@@ -271,7 +284,7 @@ class Driver:
             self._end()
 
     def _lost(self, error: BaseException | None) -> None:
-        """End because the event loop runs nothing anymore."""
+        """End the driver without a clean shutdown, because the library's event loop has stopped for good."""
         self._error = self._error or error
         if self._transport is not None:
             self._transport.abandon()
@@ -288,7 +301,7 @@ class Driver:
                 self._registration.close()
             if self._state_file is not None:
                 self._state_file.close()
-        finally:  # whoever waits for the end hears of it in any case
+        finally:  # callers that wait for the end are notified even if closing has failed
             if not self._bound.done():
                 self._bound.set_exception(
                     self._error or StateError("the member was closed before it listened")
@@ -364,12 +377,12 @@ class Driver:
             self._registration.update(node_ids, is_seed=core.member.votes)
 
     def _check_directory(self) -> None:
-        """Look for members that have ended, without waiting for the node's next look-up."""
+        """Scan the seed directory for members that have exited, before the node's next look-up is due."""
         if self._registration is not None:
             self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
 
     def _restore(self) -> None:
-        """Go on at once, because the seeds may be looked up in vain."""
+        """Resume the node from the state file, without waiting for a seed look-up that may fail."""
         state, me = self.restored, self._known_as
         assert state is not None, "join() is called once"
         assert me is not None, "start() has bound the port"
@@ -455,7 +468,10 @@ class Driver:
             self._turn(lambda core, now: core.rule_out_rivals(proofs.is_only_cluster, now))
 
     def _allow_reuse(self) -> Reuse | None:
-        """Let an idle member resolve names less often. Exclusive work relies on prompt look-ups."""
+        """Return for how long resolved seed names may be reused, or None if they must be resolved now.
+
+        Only a member of an idle cluster reuses them, because exclusive work relies on prompt look-ups.
+        """
         core, view = self._core, self._installed
         if core is None or view is None or core.epoch is None or core.epoch.quorum_lost:
             return None

@@ -1,6 +1,7 @@
 """Logs the lifecycle of a member: joining, each view, a lost quorum, its end.
 
-Events that stop the application's work are reported: each prints one line without a logging configuration.
+Events that stop the application's work use ``log.report``, which prints a line even if logging is not
+configured.
 """
 
 from __future__ import annotations
@@ -67,11 +68,12 @@ class Lifecycle:
         self._is_member = False
         self._has_quorum = True
         self.is_leaving = False
-        """A leaver may see others end just before it learns of the decision. A failed leave is reported."""
+        """Whether the member is leaving. A quorum that it loses then is logged only as information."""
         self._seats: list[Endpoint] = []
         self._has_reported_join = self._has_reported_quorum = False
         self._reported_cluster: str | None = None
-        """The last other cluster that was reported. A member finds it, and may then be outranked by it."""
+        """The id of the last other cluster that was reported, so that no cluster is reported twice in a
+        row."""
 
     def listening(self, local: Endpoint, node_id: object) -> None:
         """Log that the port is bound."""
@@ -150,7 +152,7 @@ class Lifecycle:
         )
 
     def seats_changed(self, configuration: Configuration) -> None:
-        """Log each seat that is new or gone. Both change the quorum, and no view shows them."""
+        """Log each seat that was added or released. Both change the quorum, and no view shows them."""
         before, self._seats = self._seats, [seat.endpoint for seat in configuration.seats]
         for seat in self._seats:
             if seat not in before:
@@ -165,7 +167,7 @@ class Lifecycle:
                 log.warning("a stopped voter's seat was released", local=self._local, endpoint=str(seat))
 
     def still_joining(self, seconds: float, reason: str) -> None:
-        """Report that the first join takes long, unless the node's own warning has."""
+        """Report, at most once, that the first join is taking long."""
         if not self._has_reported_join:
             self._has_reported_join = True
             log.report(
@@ -194,7 +196,7 @@ class Lifecycle:
             )
 
     def no_founder(self, problem: str) -> None:
-        """Report why no new cluster replaces this member's ended one."""
+        """Report why no new cluster can be founded in place of this member's, which has lost its voters."""
         log.report(logging.WARNING, "no new cluster can be founded", local=self._local, reason=problem)
 
     def reachability_changed(self, lost: Mapping[Endpoint, str], regained: Sequence[Endpoint]) -> None:
@@ -205,7 +207,7 @@ class Lifecycle:
             log.info("a member is no longer unreachable", local=self._local, peer=str(peer))
 
     def tls_differs(self, peer: Endpoint, reason: str) -> None:
-        """Report a running process with which no handshake succeeds."""
+        """Report a running peer whose secret or TLS configuration does not match this member's."""
         log.report(
             logging.WARNING,
             "the secret or TLS of a peer differs",
@@ -216,7 +218,7 @@ class Lifecycle:
         )
 
     def work_blocked(self, reason: str | None, *, is_expected: bool = False) -> None:
-        """Report why the work of a healthy member cannot be served. With None, that is over."""
+        """Log why a healthy member's exclusive work is blocked or, with None, that it no longer is."""
         if reason is None:
             log.info("this member's work is no longer blocked", local=self._local)
         elif is_expected:
@@ -225,7 +227,7 @@ class Lifecycle:
             log.report(logging.WARNING, "this member's work is blocked", local=self._local, reason=reason)
 
     def happened(self, event: Event, seed_errors: Mapping[str, str], cause: str = "") -> None:
-        """Log an event without a view.
+        """Log an event of the node other than a new view.
 
         ``seed_errors`` explains why seeds cannot be reached, if known. ``cause`` is the likely cause of an
         eviction or a lost quorum; a member that has just resumed from its state file has none.

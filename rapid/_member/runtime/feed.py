@@ -1,4 +1,13 @@
-"""Distributes changes from the protocol's thread to any number of readers on any event loops."""
+"""Distributes changes from the protocol's thread to any number of readers on any event loops.
+
+The library's thread must never wait for the application, or a slow callback would get the member removed. So
+:meth:`Feed.publish` only appends each change to every reader's queue, and wakes the reader.
+
+A plain queue fails in two ways. Without a bound, a stuck reader uses ever more memory, and with one, it
+silently loses changes. So a full queue is replaced by one ``ViewGap`` with the newest view. Independent
+queues would also let a callback see a view before this member's singletons, shards and locks have reacted to
+it. So their readers have *priority*, and the other readers, the *followers*, get each change after them.
+"""
 
 from __future__ import annotations
 
@@ -58,19 +67,19 @@ class Feed:
         self.departs: bool = False
         """Whether ``leave()`` was called. The member may still be handing off its work."""
         self.holder: asyncio.Task[Any] | None = None
-        """The task that is in the member's context."""
+        """The application's task that has entered ``async with cluster``."""
         self.leaving: bool = False
         """Whether the hand-off is over, so that readers with priority (singletons) must end."""
         self.paused: bool = False
-        """Whether the node's present input may publish more changes. Readers with priority wait for all."""
+        """Whether the node's current input may publish more changes. Readers with priority wait meanwhile."""
         self.error: BaseException | None = None
         self.callbacks_failed: int = 0
         self.conditions: Conditions = Conditions()
         self.journal: Journal = Journal()
         self.listeners: list[Callable[[Change], object]] = []
-        """Each gets every change at once, with the lock held. It must neither block nor raise."""
+        """Functions that are called with every change, with the lock held. They must not block or raise."""
         self.since_view: list[Change] = []
-        """The changes since the newest view that still hold."""
+        """The changes after the newest view that still apply, such as a lost quorum. New readers get them."""
         # weak references, so that a reader is released when the application drops it; a dict keeps them
         # in order, so that a run in virtual time repeats
         self._readers: weakref.WeakKeyDictionary[Reader, None] = weakref.WeakKeyDictionary()
@@ -103,12 +112,12 @@ class Feed:
                 reader.put(change)
 
     def pause(self) -> None:
-        """Make readers with priority wait until :meth:`resume`, also those that enter meanwhile."""
+        """Withhold changes from all readers with priority, including new ones, until :meth:`resume`."""
         with self.lock:
             self.paused = True
 
     def resume(self) -> None:
-        """Let readers with priority go on. Idempotent."""
+        """Let readers with priority take changes again. Idempotent."""
         with self.lock:
             self.paused = False
             self.wake()
@@ -125,7 +134,7 @@ class Feed:
             return found
 
     def explain(self, problem: str, guess: str = "") -> str:
-        """Add the cause that the member knows, or else ``guess``, to the text of an error. Thread-safe."""
+        """Append the cause that the member knows, or else ``guess``, to an error message. Thread-safe."""
         return explain_error(problem, self.status, guess)
 
     def callback_failed(self, callback: object, error: BaseException) -> None:
@@ -170,13 +179,13 @@ class Feed:
     # the lock must be held for the remaining methods
 
     def current(self) -> tuple[Change, ...]:
-        """Return the newest view, as a change, and the later changes that still hold."""
+        """Return the changes that a new reader starts with: the newest view, and then ``since_view``."""
         if self.view is None:
             return ()
         return (ViewChange(self.view, self.view.members, ()), *self.since_view)
 
     def enter(self, reader: Reader, first: bool) -> None:
-        """Add a reader. It receives the changes that hold now, and then all new ones."""
+        """Add a reader, with priority if ``first``. It receives :meth:`current`, and then all new changes."""
         for change in self.current():
             reader.put(change)
         self._readers[reader] = None
@@ -186,7 +195,7 @@ class Feed:
             self._followers[reader] = None
 
     def exit(self, reader: Reader) -> None:
-        """Remove a reader. Wake the others only if it held a change back: there may be thousands."""
+        """Remove a reader. Wake the followers only if they waited for it, since there may be thousands."""
         holds_back = reader in self._priority and reader.released < self.published
         self._readers.pop(reader, None)
         self._followers.pop(reader, None)
@@ -201,12 +210,12 @@ class Feed:
         return min((first.released for first in tuple(self._priority)), default=inf)
 
     def wake(self) -> None:
-        """Have all readers look again."""
+        """Wake all readers, so that they check for a change or for the end of the feed."""
         for reader in tuple(self._readers):
             reader.wake()
 
     def wake_followers(self) -> None:
-        """Have the readers without priority look again. The others never wait for a reader."""
+        """Wake the readers without priority. Only they can be waiting for another reader."""
         for reader in tuple(self._followers):
             reader.wake()
 
@@ -273,8 +282,10 @@ class Reader:
 
     @property
     def ended(self) -> bool:
-        """Whether the changes have ended, when :meth:`take` returned None; StateError when the member
-        failed."""
+        """Whether no more changes will come. Read it after :meth:`take` has returned None.
+
+        Raises :class:`StateError` if the member has failed.
+        """
         feed = self._feed
         if self._closed or (self._first and feed.leaving):
             return True
@@ -370,7 +381,7 @@ class Views:
 
 
 def _views(change: Change) -> int:
-    """Return how many views a change stands for."""
+    """Return the number of views that a change covers, including those that a gap has skipped."""
     if isinstance(change, ViewGap):
         return change.skipped + 1
     return int(isinstance(change, ViewChange))

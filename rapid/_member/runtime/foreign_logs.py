@@ -14,7 +14,7 @@ LOGGERS = ("asyncio", "concurrent.futures", "grpc._cython.cygrpc", "grpc.aio._ca
 
 
 class _Relay(logging.Filter):
-    """Passes records of the thread that has created it to the log's thread, and lets all others through."""
+    """A filter that passes its creating thread's records to the log's thread, and lets others through."""
 
     def __init__(self, logger: logging.Logger) -> None:
         super().__init__()

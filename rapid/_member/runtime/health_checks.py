@@ -62,7 +62,7 @@ class HealthChecks:
             running.cancel()
 
     def forget_removed(self, configuration: Configuration) -> None:
-        """Forget the members that are not in this configuration."""
+        """Forget which members were warned about, unless they are in this configuration."""
         self._warned = {
             (endpoint, node_id)
             for endpoint, node_id in self._warned

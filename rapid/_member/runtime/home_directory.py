@@ -1,7 +1,7 @@
-"""A directory below ``~``, which releases up to 0.3.0 took for a folder of that name.
+"""Resolves a seed directory below ``~``. Releases up to 0.3.0 read ``~`` as a folder with that name.
 
 An upgraded worker must join the older ones in that folder. If a service still ends up in both places, as
-after a downgrade of one worker, its members say so.
+after a downgrade of one worker, its members log an error.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from rapid.overlay.member import Endpoint
 
 @dataclass(frozen=True, kw_only=True)
 class HomeDirectory(Directory):
-    """One meaning of such a path. It is the folder named ``~`` if ``is_relative``, and else the home."""
+    """A seed directory below ``~``: in a folder named ``~`` if ``is_relative``, and else in the home."""
 
     other: Path
-    """The other meaning."""
+    """The path under the other reading of ``~``."""
 
     def locate(self, cluster_name: str | None) -> HomeDirectory:
-        """Prefer the place where members run, then the one that exists, and then the home."""
+        """Choose a reading of ``~``: the one where members run, else the one that exists, else the home."""
         if self.is_relative or not os.path.isdir(self.other) or _has_members(self.path, cluster_name):
             return self
         if os.path.isdir(self.path) and not _has_members(self.other, cluster_name):

@@ -1,4 +1,5 @@
-"""Lets probes overtake the other messages of a busy member, so that a backlog looks like no failure."""
+"""Lets probes overtake the other messages of a busy member, so that a backlog does not look like a
+failure."""
 
 from __future__ import annotations
 
@@ -8,12 +9,12 @@ from collections.abc import Callable, Hashable
 from rapid.protocol.messages import GossipBatch, LeaseMessage, Message, Probe, ProbeAck
 
 SLICE = 64
-"""The messages besides probes after which the event loop gets a turn to read further probes."""
+"""The number of messages other than probes after which the event loop gets a turn to read new probes."""
 LIMIT = 4096
-"""The most messages that wait. A further one is handled after all of them at once, which holds the senders
-back as if there were no inbox."""
+"""The most queued messages. One more makes the inbox handle the whole queue at once, which slows the senders
+down as if there were no inbox."""
 FEW_ALERTS = 16
-"""The most alerts in a batch that waits, so that the inbox holds little memory."""
+"""The most alerts and consensus messages in a gossip batch that may be queued. It bounds the memory."""
 
 Received = tuple[Message, Hashable]
 

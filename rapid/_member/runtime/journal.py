@@ -1,4 +1,4 @@
-"""The recent past of a member, which explains removals and answers operators."""
+"""Records a member's recent alerts, removals and evictions, to explain them to operators."""
 
 from __future__ import annotations
 
@@ -27,18 +27,21 @@ EVICTIONS = 16
 
 
 class Journal:
-    """Is written on the library's thread. Other threads may copy ``removals`` and add a listener."""
+    """One member's recent alerts, removals and evictions.
+
+    Only the library's thread writes it. Other threads may copy ``removals`` and add a listener.
+    """
 
     def __init__(self) -> None:
         self.removals: deque[Removed] = deque(maxlen=REMOVALS)
         self.evictions: deque[tuple[float, str]] = deque(maxlen=EVICTIONS)
         """When this member was evicted, and the likely cause."""
         self.listeners: list[Callable[[Configuration, Alert], None]] = []
-        """Each gets every new alert, on the library's thread."""
+        """Functions that are called with every new alert, on the library's thread."""
         self._reports = BoundedDict[NodeId, dict[tuple[Endpoint | None, Status], Heard]](SUBJECTS)
 
     def alerted(self, about: Configuration, alert: Alert) -> None:
-        """Take a new alert of one observer, or that of all observers about a joiner in a crowd."""
+        """Record an alert and pass it to the listeners. In a mass join, one alert may cover all observers."""
         for listener in tuple(self.listeners):
             for report in split_by_observer(about, alert):
                 listener(about, report)
@@ -53,11 +56,11 @@ class Journal:
             reports[key] = Heard(clock(), about.version, alert)
 
     def reports_about(self, node_id: NodeId) -> tuple[Heard, ...]:
-        """Return the standing reports that this member has heard about a process."""
+        """Return the reports about a process that this member has received, except withdrawn ones."""
         return tuple(self._reports.get(node_id, {}).values())
 
     def list_reports(self) -> list[Heard]:
-        """Return all standing reports. Thread-safe: each copy is atomic."""
+        """Return the reports about all processes, except withdrawn ones. Thread-safe: each copy is atomic."""
         return [heard for reports in self._reports.copy().values() for heard in reports.copy().values()]
 
     def record(self, change: ViewChange | ViewGap, before: View | None) -> ViewChange | ViewGap:
@@ -71,7 +74,7 @@ class Journal:
         else:
             removed = view.since(before).removed if before is not None and is_same_cluster else ()
         for removal in removed:
-            # what an absent member had heard before a gap is mostly its own reports about everybody
+            # the reports from before a gap are mostly this member's own, about everybody it could not reach
             reports = () if is_gap else self.reports_about(removal.node_id)
             explained.append(replace(removal, reason="left" if removal.left else main_reason(reports)))
             self.removals.append(

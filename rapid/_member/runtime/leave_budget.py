@@ -1,4 +1,4 @@
-"""The time for a member's way out, and its division between the hand-off and the leave."""
+"""Divides the time that a stopping member has between the hand-off of its work and its leave."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ NOT_LEFT = "the others count it as failed, and lose their quorum if half of the 
 
 
 class Budget(NamedTuple):
-    """Seconds from now. The default limits nothing, so each step has only its own timeout."""
+    """The deadlines of a stopping member, in seconds from now. By default each step has only its timeout."""
 
     timeout: float = inf
-    """When the member gives up."""
+    """When the member stops waiting for the others to agree on its leave."""
     limit: float = inf
-    """When it gives up even if the others need its vote, or its lease has delayed the request."""
+    """When the member stops waiting even if the others need its vote, or its lease has delayed the leave."""
     reserve: float = inf
     """The time for the leave that the hand-off cannot use up."""
     handoff: float = inf

@@ -48,14 +48,14 @@ LAST_STEPS = 0.1
 """Seconds that cancelled singletons get when the hand-off has used up their time."""
 _INTERRUPTED = "a signal or a cancellation has interrupted the leave"
 _ORDINARY = (asyncio.CancelledError, KeyboardInterrupt, SystemExit)
-"""Exceptions that end a block in the ordinary way, without a failure."""
+"""Exceptions that end an ``async with`` block without indicating a failure."""
 
 
 class Lifetime:
     """The part of :class:`rapid.Cluster` that takes a member from its creation to its end, exactly once.
 
-    Each way out ends in :meth:`close`, also a failure or a cancellation, so that no port or thread is left.
-    ``Cluster`` states the contracts of the four public steps.
+    Every ending, even a failure or a cancellation, calls :meth:`close`, so that no port or thread is left.
+    ``Cluster`` documents the public methods ``bind``, ``start``, ``leave`` and ``close``.
     """
 
     _run: MemberRun | None = None
@@ -107,7 +107,7 @@ class Lifetime:
         try:
             if self._options.state is not None and not self._feed.departs:
                 if error is None or isinstance(error, _ORDINARY):
-                    # the next process with this state may begin at once where this one was
+                    # the next process with this state file may start the same singletons at once
                     await self._end_singletons(self._options.settings.exit_timeout)
                     await self._abandon()
             elif error is None or self._run is None:
@@ -152,7 +152,7 @@ class Lifetime:
         )
 
     async def bind(self) -> Endpoint:
-        """Listen, and close on any failure."""
+        """Start listening on the member's address. Close the member if that fails."""
         self._services.require_same_process()
         if self._binding or self._services.is_closing:
             raise StateError("a Cluster can be bound only once; create a new one")
@@ -179,7 +179,7 @@ class Lifetime:
             raise
 
     async def start(self) -> View:
-        """Join, and close on any failure."""
+        """Join or found a cluster, and return the first view. Close the member if that fails."""
         self._services.require_same_process()
         if self._services.has_started or self._services.is_closing:
             raise StateError("a Cluster can be started only once; create a new one")
@@ -207,7 +207,7 @@ class Lifetime:
             raise
 
     async def leave(self) -> None:
-        """Hand off, leave and close."""
+        """Hand off the member's work, leave the cluster, and close the member."""
         self._services.require_same_process()
         run = self._run
         if run is None or self._feed.view is None or self._services.is_closing or self._feed.closed:
@@ -233,7 +233,7 @@ class Lifetime:
             raise LeaveTimeout(f"{explain_error(problem, before)}; {NOT_LEFT}")
 
     async def close(self) -> None:
-        """Stop at once."""
+        """Stop the member immediately, without leaving the cluster."""
         self._services.require_same_process()
         self._services.is_closing = True
         if self._run is None:
@@ -244,7 +244,7 @@ class Lifetime:
                 sigterm.restore_default()
 
     def _create_run(self) -> MemberRun:
-        """Create the run of the member, whose module was imported before."""
+        """Create the ``MemberRun``. The caller has already imported its module on the library's thread."""
         if self._services.is_closing:
             raise StateError("the member was closed before it listened")
         from rapid._member.runtime.member_run import MemberRun
@@ -253,7 +253,7 @@ class Lifetime:
             return MemberRun(self._feed, self._options, self._services)
 
     async def _abandon(self) -> None:
-        """Close. A member without ``state`` first leaves the cluster, which may have accepted it already."""
+        """Close without a hand-off. A member without a state file leaves first, in case it was admitted."""
         try:
             if self._run is not None and not self._services.is_closing:
                 await self._wait_for_end(self._run.retire(), self._run.exit_timeout + CLOSE_TIMEOUT)
@@ -264,9 +264,10 @@ class Lifetime:
             await self.close()
 
     async def _leave_in_haste(self, run: MemberRun, limit: float = inf) -> None:
-        """Cancel all work, and try briefly to leave, because a cancellation has interrupted the way out.
+        """Cancel all work, and try briefly to leave, because a cancellation has interrupted the shutdown.
 
-        That need not be a second Ctrl-C: ``asyncio.run`` cancels each task again that outlasts the main one.
+        The cause need not be a second Ctrl-C: ``asyncio.run`` cancels each task again that outlasts the main
+        one.
         """
         now = asyncio.get_running_loop().time
         ends_at = now() + min(shortest_leave(self._options.settings), limit)
@@ -289,7 +290,7 @@ class Lifetime:
             await asyncio.wait([asyncio.wrap_future(logged)], timeout=FLUSH_TIMEOUT)
 
     async def _hand_off(self, lease: LeaseClient, within: float) -> None:
-        """Wait until all blocks of exclusive work have passed their items on, and cancel what is late."""
+        """Wait until all contexts of exclusive work have handed off their items, and cancel the late ones."""
         offers = {block: offer for block in lease.blocks if (offer := block.offer) is not None}
         if offers:
             longest = max(offer.handoff for offer in offers.values()) + 2 * lease.durations.longest
@@ -330,7 +331,7 @@ def _is_cancelled_again() -> bool:
 
 
 async def _await_view(run: MemberRun, limit: float | None) -> View:
-    """Join, and wait for the first view. The limit begins anew while a crowd of joiners makes progress."""
+    """Join, and wait for the first view. The timeout restarts while a mass join makes progress."""
     joined, extended = asyncio.wrap_future(run.join()), 0
     try:
         while not (await asyncio.wait([joined], timeout=limit))[0]:

@@ -1,4 +1,4 @@
-"""Turns the entries of a witness into the addresses of replicas."""
+"""Resolves the host names in a witness's list to the addresses of replicas."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from rapid.overlay.member import Endpoint
 
 
 class ListedNames:
-    """Resolves the names in each answer anew, because an old address is no evidence.
+    """Resolves the names in each of a witness's lists anew, because a cached address proves nothing.
 
-    A name that does not exist lists nobody. A name whose look-up fails stays in the list as it is written, so
-    a census waits for the replicas behind it. ``errors`` has the reasons for both.
+    A name that does not exist is left out. A name whose look-up fails stays in the list unresolved, so the
+    replicas behind it do not count as gone. ``errors`` has the reasons for both.
     """
 
     def __init__(self, timeout: float, look_up: LookUp | None = None) -> None:
@@ -34,7 +34,7 @@ class ListedNames:
         names = [one for one in dict.fromkeys((*listed, own)) if not is_address(one.host)]
         resolved = await self._resolve(names)
         mine = {own, *resolved.get(own, ())}
-        # members that go by their names are dialled by them, as their certificates require
+        # members that advertise names are dialled by name, as their certificates require
         keeps_names = own in names and own in listed
         found: list[Endpoint] = []
         for entry in listed:
@@ -54,7 +54,7 @@ class ListedNames:
             task.cancel()
 
     async def _resolve(self, names: list[Endpoint]) -> dict[Endpoint, list[Endpoint]]:
-        """Return the addresses of the names that get an answer to a look-up begun now."""
+        """Look up the names now, and return the addresses of those that are answered in time."""
         self.errors = {name: why for name, why in self.errors.items() if name in names}
         self._failing.intersection_update(names)
         # a thread that hangs cannot be ended: one for each name is enough

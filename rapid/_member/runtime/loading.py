@@ -15,7 +15,7 @@ from rapid.errors import StateError
 
 @asynccontextmanager
 async def loaded(module: str) -> AsyncIterator[None]:
-    """Import a module on the library's thread, which runs until the block has ended.
+    """Import a module on the library's thread, and keep that thread running during the ``async with``.
 
     The caller's event loop continues meanwhile: importing gRPC and the modules that use it takes up to 0.25
     s. Raises what the import raises, and :class:`StateError` when that thread cannot run.

@@ -25,13 +25,13 @@ _REST = 1.0
 EXIT_CONTAINED = "something on the library's thread asked the process to exit, and was ignored"
 THREAD_LOST = "the library's thread has failed: its members are closed"
 UNHANDLED = "an exception on the library's loop was not handled"
-"""Events in the log."""
+"""The names of this module's log events."""
 
 Lost = Callable[[BaseException], None]
 
 
 def _nothing_to_do(error: BaseException) -> None:
-    """The default for ``lost``: do nothing."""
+    """Ignore the failure of the library's thread. This is the default for ``lost``."""
 
 
 def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -40,7 +40,7 @@ def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 
 
 def _create_loop() -> asyncio.AbstractEventLoop:
-    """Return a loop that defends its share of the GIL, or a plain one where the system lacks the means."""
+    """Return an event loop that counters GIL starvation on Linux, and a plain one on other systems."""
     if sys.platform == "linux":
         from rapid._member.runtime.gil.loop import GilLoop
 
@@ -150,7 +150,7 @@ _loop_thread: tuple[int, LoopThread] | None = None
 
 
 def is_forked() -> bool:
-    """Return whether this process can start no member, because it was forked from one that had."""
+    """Return whether this process was forked after a member had started, and so cannot start any."""
     return _loop_thread is not None and _loop_thread[0] != os.getpid()
 
 

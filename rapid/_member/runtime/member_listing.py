@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 PAGE = 128 * 1024
-"""The bytes after which a page ends. With the member that exceeds them, it still fits into a frame."""
+"""The size in bytes at which a page ends. Even with the member that exceeds it, a page fits into a frame."""
 
 
 def list_members(check: Watchdog) -> Listing:
-    """Return the report, and the pages of the view that it describes. Later views do not change them."""
+    """Return the member's status report, and the members of its current view as pages of JSON."""
     view = check.feed.view
     endpoints = (check.driver.transport.me, *(view.endpoints if view else ()))
     hosts = {endpoint.host for endpoint in endpoints if endpoint is not None}

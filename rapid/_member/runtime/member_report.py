@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 ROWS = 50
-"""The most entries in each list of a report, except for the members."""
+"""The most entries in each list of a report, except for the list of members."""
 TEXT = 600
-"""The most characters of each text."""
+"""The most characters of each string in a report."""
 OBSERVERS = 10
 """The most observers that are named for one failure."""
 HEARD_WITHIN = 2
-"""Probe intervals for which a message shows that its sender runs."""
+"""For this many probe intervals after a peer's last message, the report lists the peer in ``heard_from``."""
 RECENT = 600.0
 """Seconds for which removals, evictions and other clusters are reported."""
 
@@ -188,7 +188,7 @@ def _is_durable(view: View | None, peer: Endpoint) -> bool:
 
 
 def _was_planned(check: Watchdog, removed: Removed) -> bool | None:
-    """Return whether a removed member was stopped in good order; None if this one would not have heard."""
+    """Return whether a removed member had announced its stop; None if this member might not have heard."""
     removal, me = removed.removal, check.driver.transport.me
     if (removal.node_id, removed.version) in check.planned_stops:
         return True
@@ -197,7 +197,7 @@ def _was_planned(check: Watchdog, removed: Removed) -> bool | None:
 
 
 def _list_locks(check: Watchdog, view: View | None) -> dict[str, list[Row]]:
-    """Return the oldest grants and the oldest requests, among which a stuck lock is."""
+    """Return the longest-held and the longest-awaited locks, which include any that is stuck."""
     held: list[Row] = []
     awaited: list[Row] = []
     for block in lock_blocks(check.lease.work):
@@ -219,7 +219,7 @@ def _as_texts(endpoints: Iterable[object]) -> list[str]:
 
 
 def _clip(value: Any) -> Any:
-    """Shorten all texts: applications choose the names, and peers some of the reasons."""
+    """Truncate all strings in a report, since applications and peers control the length of some."""
     if isinstance(value, dict):
         return {key: _clip(each) for key, each in value.items()}
     if isinstance(value, list | tuple):

@@ -1,4 +1,5 @@
-"""Runs a node for a member: its events complete futures and are published as changes."""
+"""Connects a ``Cluster`` to its node: turns the node's events into completed futures and published
+changes."""
 
 from __future__ import annotations
 
@@ -73,12 +74,12 @@ class Update:
 
     done: Future[View] = field(default_factory=uncancellable_future)
     announces: bool = False
-    """Whether the update only brings the library's marks up to date."""
+    """Whether the update only refreshes the library's own metadata entries, such as the offers."""
     wanted: Member | None = None
-    """The member with this update and all earlier ones; None until the node knows of it."""
+    """The member's entry after this update and all earlier ones; None until the node has the request."""
 
     def is_in(self, member: Member | None) -> bool:
-        """Whether the member has what was asked for, whatever its node id is now."""
+        """Return whether ``member`` has the requested metadata and vote, regardless of its node id."""
         wanted = self.wanted
         if wanted is None or member is None:
             return False
@@ -86,7 +87,7 @@ class Update:
 
 
 class MemberRun:
-    """Runs a node once. Callers get futures, and the feed gets the changes."""
+    """One member from its start to its end. Requests return futures, and changes go to the feed."""
 
     def __init__(self, feed: Feed, options: Options, services: Services) -> None:
         self._feed = feed
@@ -97,7 +98,7 @@ class MemberRun:
         self.exit_timeout = self.exit_budget.limit
         """Seconds that :meth:`retire` may take."""
         self.leave_problem: str | None = None
-        """What to report if this member ends while it is in the view; None unless it should have left."""
+        """The warning to log if this member ends while still in the view; None unless it tried to leave."""
         self._durable = options.durable
         self._translator = ChangeTranslator()
         self._lifecycle = Lifecycle(options.witness_wait)
@@ -121,7 +122,7 @@ class MemberRun:
         def make(me: Endpoint, rng: Random) -> Node:
             own = replace(options, failure_detector=failure_detector, tick_origin=wall_clock_origin())
             own = replace(own, alerted=feed.journal.alerted)
-            if options.durable:  # past the validation, which keeps this key from applications
+            if options.durable:  # bypasses the validation, which forbids this metadata key to applications
                 object.__setattr__(own, "metadata", state_level(options.metadata))
             self._node = Node(me, rng, own)
             self._lifecycle.listening(me, self.node_id)
@@ -148,7 +149,7 @@ class MemberRun:
         self.farewells = Farewells(self.call)
 
     def guard_renewals(self) -> None:
-        """Keep the calling event loop from starving the library's thread until the lease ends."""
+        """Have the calling event loop yield the GIL to the library's thread whenever a renewal is overdue."""
         self._driver.stalls.guard_renewals(self.lease)
 
     def explain_lapse(self) -> str:
@@ -172,7 +173,7 @@ class MemberRun:
         return checker.has_judged
 
     def join(self) -> Future[View]:
-        """Join or start a cluster. Gives the first view with all expected members, or :class:`JoinError`."""
+        """Join or found a cluster. The future gives the first view with all expected members, or fails."""
         self._driver.join()
         self._driver.call(self._watchdog.await_join)
         return self._joined
@@ -188,7 +189,7 @@ class MemberRun:
         return self._forced
 
     def release_seat(self, endpoint: Endpoint) -> Future[None]:
-        """Ask for the release of a seat. The future confirms the request, or has :class:`StateError`."""
+        """Ask the voters to release a seat. The future is done once the request is made, or fails."""
         asked: Future[None] = uncancellable_future()
 
         def release(node: Node, now: float) -> None:
@@ -230,7 +231,7 @@ class MemberRun:
         self._driver.call_node(lambda _, now: action(node, now))
 
     def leave(self, budget: Budget) -> Future[bool]:
-        """Take the last steps of every way out: send the farewells, outlast the lease, and ask to be removed.
+        """Send the features' last messages, wait until the lease is no longer needed, and ask to be removed.
 
         The future tells whether the other members agreed.
         """
@@ -239,15 +240,15 @@ class MemberRun:
         return self._left
 
     def explain_failed_leave(self, seconds: float) -> str:
-        """Return why the others have not agreed by now."""
+        """Return the error message for a leave that has not been agreed after ``seconds``."""
         if self.lease.is_held:
             return "exclusive work has not ended in time, so this member could not leave; it is closed"
         return f"the others did not agree to remove this member within {seconds:.1f} s; it is closed"
 
     def retire(self, budget: Budget | None = None) -> Future[None]:
-        """End without a hand-off, as the process does. A member with a state file stops at once.
+        """End the member without a hand-off, as at process exit. A member with a state file stops at once.
 
-        Any other leaves first. The future is done when the port is free.
+        Any other member leaves first. The future is done when the port is free.
         """
         budget = budget or self.exit_budget
         self._driver.call(partial(self._retire, budget))
@@ -265,7 +266,7 @@ class MemberRun:
         return self._plan_departure().timeout
 
     def depart(self) -> Future[None]:
-        """As :meth:`retire`, for a program that is halted: the request waits until its lease has ended."""
+        """End the member at SIGTERM: like :meth:`retire`, but allow time for its lease to expire first."""
         self.lease.runs_out = True
         return self.retire(self._plan_departure())
 
@@ -274,7 +275,7 @@ class MemberRun:
         return Budget.for_exit(self._settings, self.longest_leave, lease)
 
     def stop(self) -> Future[None]:
-        """Stop at once. The future is done when the port is free."""
+        """Stop the member without leaving. The future is done when the port is free."""
         return self._driver.stop()
 
     def __str__(self) -> str:
@@ -286,7 +287,7 @@ class MemberRun:
 
     @property
     def resumes(self) -> bool:
-        """Whether the state file names a cluster. Such a process waits for it without a timeout."""
+        """Whether the member has a cluster in its state file, and so waits for it without a timeout."""
         source = self._driver.restored or self._node
         return self._durable and source is not None and source.configuration is not None
 
@@ -383,7 +384,7 @@ class MemberRun:
         if not self._relays and has_locks(view):
             from rapid._member.runtime.services.relay import serve_relay  # most clusters never need it
 
-            # the two ends of a bad link may be the only members in a block of locks
+            # both members on a broken link may be the only ones that use locks, so every member relays
             self._relays = True
             serve_relay(self._services)
 
@@ -432,16 +433,16 @@ class MemberRun:
             node.start_with(self.lease.with_marks(node.member.metadata))
 
     def _correct_marks(self) -> None:
-        """Announce the marks again when the node has others, as after a restart or a refused update."""
+        """Announce the library's metadata entries again if the node's differ, as after a restart."""
         node = self._node
         if node is not None and not node.is_leaving and node.update_refusal() is None:
             metadata = (node.wanted or node.member).metadata
-            with suppress(MetadataError):  # the blocks that do not fit have got this error, and end
+            with suppress(MetadataError):  # the contexts whose offers do not fit get this error, and exit
                 if metadata != self.lease.with_marks(metadata):
                     self.announce()
 
     def _settle_updates(self, view: View, me: Member | None) -> None:
-        """Complete the updates that this view has, and the earlier ones that they replaced."""
+        """Complete the futures of the updates that this view contains, and of those that they replaced."""
         asked = [update for update in self._updates if update.wanted is not None]
         if not asked:
             return

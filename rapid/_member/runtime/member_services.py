@@ -1,4 +1,4 @@
-"""One member's side of :class:`rapid._member.runtime.services.Services`, which states the contracts."""
+"""Implements :class:`rapid._member.runtime.services.Services`, which documents the methods."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class MemberServices:
-    """Knows how far a member has got, and passes the requests of features on to its feed and its run.
+    """Tracks whether a member has started or closed, and forwards features' requests to its parts.
 
     It has no reference to the ``Cluster``, which must be able to warn when the application drops it.
     """
@@ -33,7 +33,7 @@ class MemberServices:
         self.settings = options.settings
         self.has_started = False
         self.is_closing = False
-        """Whether the member was told to close. ``closed`` follows when its run has ended."""
+        """Whether the member was told to close. ``closed`` becomes true later, when it has stopped."""
         self._feed = feed
         self._arguments = listen, advertise, options
         self._pid = os.getpid()
@@ -42,7 +42,7 @@ class MemberServices:
         self._sharing = RLock()  # a factory may need another shared object
 
     def attach(self, run: MemberRun) -> None:
-        """Take the run of the member. Features get its parts themselves, so that no call pays for a layer."""
+        """Store the started ``MemberRun``, and expose its parts directly, so that calls need no wrapper."""
         self._run, self.environment, self.lease = run, run.environment, run.lease
         self.call, self.call_later, self.count = run.call, run.call_later, run.count
 

@@ -42,7 +42,7 @@ _BUILT_IN = (WindowedDetector.__call__, ConsecutiveDetector.__call__, PhiAccrual
 _MISSING = object()
 
 
-@lru_cache  # once for each, because a ring is made for every view
+@lru_cache  # warn only once for each problem, because a ring is created for every view
 def _log_doubt(field: str, problem: str) -> None:
     log.report(WARNING, "an argument is probably a mistake", reason=f"{field}: {problem}")
 
@@ -111,7 +111,7 @@ class Options(NodeOptions):
             object.__setattr__(self, "witness_is_current", self.seeds.is_current)
 
     def _require_replaceable(self) -> None:
-        """Reject options that keep a member from continuing in a new cluster."""
+        """Reject options that bind the member to one cluster, because a witness may replace that cluster."""
         for name, given in (("state", self.state), ("cluster_id", self.cluster_id)):
             if given is not None:
                 raise SettingsError(
@@ -184,7 +184,7 @@ def detector_factory(given: AnyFailureDetector) -> FailureDetectorFactory:
 
 
 def _has_interface(made: object) -> bool:
-    """Return whether an object has both members of a detector. This does not evaluate a property."""
+    """Return whether an object has a detector's ``record`` and ``faulty``, without running a property."""
     for name in ("record", "faulty"):
         found = inspect.getattr_static(made, name, _MISSING)
         if found is vars(FailureDetector)["faulty"] or (found is _MISSING and not hasattr(made, name)):

@@ -18,13 +18,13 @@ _SIOCGIFFLAGS, _SIOCGIFADDR, _IFF_RUNNING = 0x8913, 0x8915, 0x40
 
 
 class Listener:
-    """The socket of a member: the endpoint to which it was ``bound``, and the addresses behind that."""
+    """A member's listening socket: the endpoint that it is ``bound`` to, and that host's IP addresses."""
 
     def __init__(self, bound: Endpoint, hosts: Sequence[str]) -> None:
         self.bound = bound
         self._hosts = hosts
         self.is_loopback = bool(hosts) and all(map(is_loopback, hosts))
-        """Whether no other host can connect."""
+        """Whether the socket listens only on loopback, so that no other host can connect."""
 
     @classmethod
     async def locate(cls, bound: Endpoint) -> Listener:

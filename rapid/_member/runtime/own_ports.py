@@ -1,4 +1,4 @@
-"""Names the holder of a port that is in use, or the likely one."""
+"""Names the member or process that probably holds a port when binding it fails."""
 
 from __future__ import annotations
 

@@ -15,23 +15,23 @@ from xxhash import xxh64_intdigest
 from rapid._base.system.range_locks import is_range_locked, open_folder, share_byte, unlock_file
 
 BITS = 31
-"""Bits of an offset that name the service, and as many that name the cluster."""
+"""The number of bits in a lock's offset that identify the service. As many again identify the cluster."""
 FIXED_LINKS = ("/var/run", "/var/lock")
 
 
 class Presence:
-    """The locks of one process. Its methods raise OSError where the system has no such locks."""
+    """The folder locks that reveal one process's clusters. Methods raise OSError without such locks."""
 
     def __init__(self, path: Path, cluster_name: str) -> None:
         self._path = Path(os.path.realpath(path))
         self._is_linked = _has_link(path)
         self._cluster_name = cluster_name
         self._ranges: dict[int, int] = {}
-        """The first offset of this service, by the descriptor of each folder."""
+        """The offset at which this service's bytes begin, by the file descriptor of each folder."""
         self._clusters: set[int] = set()
 
     def enter(self, cluster_id: str, *, leaves_others: bool) -> None:
-        """Show this process in a cluster, and with ``leaves_others`` no longer in its earlier ones."""
+        """Lock this cluster's byte. With ``leaves_others``, unlock the bytes of earlier clusters."""
         if not self._ranges:
             self._open()
         cluster = _hash(cluster_id)
@@ -43,7 +43,7 @@ class Presence:
                 share_byte(descriptor, start + one, locked=False)
 
     def is_only(self, cluster_id: str) -> bool:
-        """Return whether no process, this one included, shows itself in another cluster."""
+        """Return whether no process of this service, including this one, holds a lock for another cluster."""
         if self._is_linked:  # the link's earlier target may have the locks and marks of a living cluster
             return False
         cluster = _hash(cluster_id)

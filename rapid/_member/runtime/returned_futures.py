@@ -22,7 +22,7 @@ FUTURE_GRACE = 3.0
 
 
 def is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
-    """Return whether a result is work to wait for, and not something that the application keeps.
+    """Return whether ``watch`` should wait for a callback's result: an awaitable, but no task or resource.
 
     Awaiting a connection or a pool would open it. These are async context managers too.
     """
@@ -32,7 +32,9 @@ def is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
 
 
 class ReturnedFutures:
-    """The running futures of one watch. Each is *settled* when it ends, or after ``FUTURE_GRACE``.
+    """The unfinished futures that the callbacks of one ``watch`` have returned.
+
+    A future is *settled* when it is done, or after ``FUTURE_GRACE``. A call is *due* while it waits its turn.
 
     A call waits until the previous future of its member, or of ``batch``, has settled; other futures share
     one ``FUTURE_GRACE``, which ends early if a member with a due call is removed. While a future of
@@ -43,31 +45,35 @@ class ReturnedFutures:
         self._feed = feed
         self._before: View | None = None
         self._view: View | None = None
-        """The view of the due calls, which lead there from ``_before``."""
+        """The view that the pending callbacks report. ``_before`` is the view before it."""
         self._waited = 0.0
-        """The seconds of the shared grace that are spent."""
+        """The seconds spent waiting for returned futures since the callbacks last caught up."""
         self._previous: dict[Endpoint | None, tuple[asyncio.Future[None], bool]] = {}
-        """By member (None for ``batch``): the notice of an unsettled future, and if it is from ``joined``."""
+        """Each member's unsettled future: a future for its settling, and whether ``joined`` returned it. The
+        key None stands for ``batch``."""
         self._overdue: set[asyncio.Future[Any]] = set()
         self._overdue_joins: set[asyncio.Future[Any]] = set()
 
     def on_view(self, view: View) -> None:
-        """Note the view to which the following calls lead."""
+        """Record the view that the next callbacks report."""
         self._before, self._view = self._view, view
 
     def on_caught_up(self) -> None:
-        """Give the following calls a new grace to share."""
+        """Reset the shared waiting time, because the callbacks have caught up with all changes."""
         self._waited = 0.0
 
     async def wait_before(self, call: Call) -> None:
-        """Wait for the previous future of a call's member, or of ``batch``."""
+        """Wait until the future that was last returned for the same member, or by ``batch``, has settled."""
         if (previous := self._previous.get(_find_key(call))) is not None:
             settled, is_join = previous
             if not (is_join and self._overdue_joins):
                 await asyncio.wait([settled])
 
     async def wait_after(self, call: Call, result: Awaitable[Any], due: Collection[Call]) -> None:
-        """Spend the shared grace on the result of a call, which the ``due`` calls of its view follow."""
+        """Wait for the awaitable that a callback returned, for the rest of the shared ``FUTURE_GRACE``.
+
+        ``due`` has the remaining calls for the same view.
+        """
         callback, argument = call
         future = result if asyncio.isfuture(result) else create_held_task(self._finish(callback, result))
         if future.done():
@@ -92,7 +98,7 @@ class ReturnedFutures:
                 removal.cancel()
 
     def _follow(self, call: Call, future: asyncio.Future[Any], is_join: bool) -> asyncio.Future[None]:
-        """Return a notice that a future has settled."""
+        """Return a future that completes when ``future`` is done, or after ``FUTURE_GRACE``."""
         callback, key, loop = call[0], _find_key(call), asyncio.get_running_loop()
         settled: asyncio.Future[None] = loop.create_future()
         self._previous[key] = settled, is_join
@@ -127,7 +133,7 @@ class ReturnedFutures:
             self._feed.callback_failed(callback, error)
 
     async def _wait_for_removal(self, due: Collection[Call]) -> None:
-        """Wait until a member with a due call is removed. The removal will wait for that call."""
+        """Wait until a newer view removes a member whose callback is still pending, and so should hurry."""
         view = self._view
         assert view is not None, "calls are due only for a view"
 
@@ -148,5 +154,5 @@ class ReturnedFutures:
 
 
 def _find_key(call: Call) -> Endpoint | None:
-    """Return the address of a call's member, which its successor shares; None for a call of ``batch``."""
+    """Return the address of the member that a call reports, or None for a call of ``batch``."""
     return call[1].endpoint if isinstance(call[1], Member) else None

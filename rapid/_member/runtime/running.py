@@ -1,4 +1,4 @@
-"""The running member, as the parts that serve features see it. Tests put a driver of their own there."""
+"""The interface of a running member to the lease client and the agreed values. Tests substitute a fake."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class RunningMember(Protocol):
-    """A part of ``MemberRun``. The lease client and the agreed values call it.
+    """The methods of ``MemberRun`` that the lease client and the writer of agreed values call.
 
     ``use_lease``, ``release`` and ``has_stopped_work`` need the library's thread.
     """

@@ -42,9 +42,9 @@ PROVIDER = "the seed provider"
 FAILED = "seed_lookups_failed"
 LOOPBACK_ONLY = "other hosts cannot reach this member"
 LOOKUP_ATTEMPTS = 5
-"""How long a look-up may take, in ``join_attempt_timeout``."""
+"""The time that a seed look-up may take, as a multiple of ``join_attempt_timeout``."""
 LOOKOUTS = 4
-"""How many members of an idle cluster renew an old answer in each round of the search, on average."""
+"""How many members of an idle cluster resolve a seed's name anew in each search for rivals, on average."""
 
 
 @dataclass(frozen=True)
@@ -69,7 +69,7 @@ class TimedProvider:
 
 @dataclass(frozen=True)
 class CurrentProvider:
-    """A provider whose answers come from no cache."""
+    """A seed provider whose answers are never cached, so that a witness lists new replicas without delay."""
 
     provide: SeedProvider
 
@@ -79,7 +79,7 @@ class CurrentProvider:
 
 @dataclass(frozen=True)
 class SrvProvider:
-    """A provider that asks a name server, whose late answers are used. It may resolve its seeds itself."""
+    """A seed provider of SRV records, whose late answers are still used. ``look_up`` resolves its names."""
 
     provide: SeedProvider
     look_up: LookUp | None = None
@@ -89,7 +89,7 @@ class SrvProvider:
 
 
 class Reuse(NamedTuple):
-    """Allows a name's answer to be used again for some ``seconds``, if it leads only to members."""
+    """Permission to reuse a seed name's addresses for ``seconds``, if all of them belong to members."""
 
     seconds: float
     is_member: Callable[[Endpoint], bool]
@@ -106,11 +106,11 @@ class Directory:
     """Whether the member must never be a seed, even if the cluster gives it a vote."""
 
     def locate(self, cluster_name: str | None) -> Directory:
-        """Return the directory that a member of this cluster takes, where its path has two meanings."""
+        """Return the directory to use. Only a path below ``~`` has a choice; see ``HomeDirectory``."""
         return self
 
     def open(self, cluster_name: str | None) -> Registration:
-        """Return the provider for one member of this cluster, or with None for a reader of all."""
+        """Return the seed provider for a member of this cluster or, with None, a reader of all clusters."""
         from rapid._member.runtime.directory import Registration
 
         if self.is_relative and cluster_name is not None:
@@ -126,15 +126,16 @@ class Directory:
 
 
 def lookup_timeout(settings: Settings) -> float:
-    """Return the seconds that a provider may take, and the resolution of a name after it."""
+    """Return the timeout in seconds for a seed provider, and again for resolving its host names."""
     return LOOKUP_ATTEMPTS * settings.join_attempt_timeout
 
 
 def choose_reuse_time(settings: Settings, size: int, random: Random) -> float:
-    """Return the seconds for which an idle member may reuse a name's addresses in this round of the search.
+    """Return the seconds for which an idle member may reuse a seed name's addresses in this look-up.
 
-    If the name moves to a new cluster, one member must notice before that cluster settles. The members draw
-    lots for this, because fixed ones may have other seeds, and in a large cluster each searches too rarely.
+    If the name moves to a new cluster, one member must notice while that cluster is young enough to merge.
+    The members that check are chosen at random, because fixed ones may have other seeds, and in a large
+    cluster each searches too rarely.
     """
     is_lookout = random.random() * min(size, search.SCOUTS) < LOOKOUTS
     return SETTLING_TIME / 2 * settings.seed_probe_interval if is_lookout else inf
@@ -196,9 +197,9 @@ class Discovery:
         """The query for SRV records, until its result is used."""
         self._errors: dict[str, str] = {}
         self._dialling: dict[str, float] = {}
-        """Since when a connection waits for each seed's name, if those are left to the transport."""
+        """When the transport began to resolve each seed's name, if names are left to the transport."""
         self._dial_errors: dict[str, str] = {}
-        """What was last logged about these names."""
+        """The last error that was logged for each name that the transport resolves."""
 
     async def addresses(self, me: Endpoint, reuse: Reuse | None = None) -> list[Endpoint]:
         """Return the addresses of the seeds, in an order that is the same on all members.
@@ -221,7 +222,7 @@ class Discovery:
         return addresses
 
     async def look_up_peer(self, host: str, port: int) -> list[tuple[Any, ...]]:
-        """Resolve a name for a connection. Report a seed's problems, unless :meth:`addresses` finds them."""
+        """Resolve a host name for the transport, and log failures for seeds that only it resolves."""
         look_up = self.look_up or resolver.getaddrinfo
         seed = next((str(seed) for seed in self._seeds if seed.host == host), None)
         if seed is None or not self._leaves_to_transport(host):
@@ -276,7 +277,7 @@ class Discovery:
         return tuple(seeds)
 
     async def _query(self) -> Iterable[str | Endpoint]:
-        """Call the provider, unless a call that has outlasted its timeout still succeeds."""
+        """Return the provider's seeds, from an earlier call that timed out if that succeeds, or a new one."""
         while True:
             late = self._querying
             querying = self._querying = late or asyncio.ensure_future(self._provider())
@@ -301,7 +302,7 @@ class Discovery:
         return self._as_written and not (listener and (listener.is_loopback or is_own_name(name)))
 
     def _recall(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
-        """Return the seeds behind a name, by its last good answer."""
+        """Return the addresses of a seed's name from its last successful look-up."""
         # an unresolved seed is kept, because the bootstrap election counts all seeds
         addresses = self._addresses.get(seed) or [seed]
         if self.listener is not None:

@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 
 FIRST_PATIENCE = 5.0
 LONGEST_PATIENCE = 300.0
-"""Bounds of the seconds for which checks wait for a call that has timed out. The time doubles with each call
-that never ends, so that few threads pile up."""
+"""The least and the most seconds to wait for a timed-out call of the check before another call is made. The
+time doubles with each call that never ends, so that few threads pile up."""
 
 
 @dataclass(eq=False)
 class _Call:
-    """One call of the function. The home loop sets the last two fields."""
+    """One call of the application's check. The loop that runs the check sets the last two fields."""
 
     began: float
     task: asyncio.Task[str | None] | None = None
@@ -56,7 +56,7 @@ class SelfChecker:
         judged: Callable[[str | None], None],
     ) -> None:
         self.has_judged: Future[None] = uncancellable_future()
-        """Is done after the first check, or when the member ends before."""
+        """A future that is done after the first check, or when the member ends before that."""
         self._check, self._driver, self._judged = check, driver, judged
         self._loop = driver.transport.loop
         self._home = home or self._loop
@@ -67,7 +67,7 @@ class SelfChecker:
         self._began = 0.0
         self._is_awaited = self._is_stopped = False
         self._newest: _Call | None = None
-        """The newest call, until it ends."""
+        """The newest call of the check, while it is running."""
         self._running: dict[_Call, None] = {}
         self._patience = FIRST_PATIENCE
 
@@ -149,7 +149,7 @@ class SelfChecker:
             log.report(WARNING, "the member fails its self-check", local=local, reason=reason)
         elif before and not reason:
             log.info("the member passes its self-check again", local=local)
-        # with this lead, a hanging service is found as soon as a failing one
+        # start the next check early, so that a hanging service is found as soon as a failing one
         lead = self._check.timeout if timed_out and self._sickness.has_failed_once else 0.0
         pause = self._began + self._check.interval - lead - self._loop.time()
         self._timer = self._loop.call_later(max(0.0, pause), self.begin)

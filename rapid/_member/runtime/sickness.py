@@ -15,14 +15,14 @@ CheckFunction = Callable[[], Awaitable[bool] | bool]
 """Returns whether this process can do its work."""
 
 REASON_LIMIT = 200
-"""The most bytes of a reason, which travels in the metadata."""
+"""The most bytes of the reason for a failed check. The reason is published in the member's metadata."""
 ROOM = REASON_LIMIT + 100
-"""The bytes of metadata that a member with a check keeps free for the reason and the library's marks."""
+"""The bytes of metadata that a member with a self-check reserves for the reason and the library's entries."""
 SHORTEST_REST = 1.0
 LONGEST_REST = 30.0
-"""Bounds of the seconds for which a member stays sick. The time doubles with each relapse."""
+"""Bounds of the minimum seconds for which a member stays sick. That time doubles with each relapse."""
 CURED_AFTER = 60.0
-"""Seconds of health after which a failure is no relapse."""
+"""Seconds of health after which becoming sick again no longer counts as a relapse."""
 
 
 class SelfCheck:
@@ -80,7 +80,7 @@ class SelfCheck:
 
 
 class Sickness:
-    """Turns the results of a check into a verdict that changes rarely, because each change costs a view."""
+    """Decides from a self-check's results whether the member is sick. It damps changes: each costs a view."""
 
     def __init__(self, check: SelfCheck) -> None:
         self.reason: str | None = None
@@ -88,7 +88,7 @@ class Sickness:
         self._check = check
         self._has_passed = False
         self._contrary = 0
-        """The results in a row that contradict the verdict."""
+        """The number of consecutive passes while the member is sick, or of failures while it is healthy."""
         self._changed_at = -inf
         self._rest = SHORTEST_REST
 
@@ -98,7 +98,7 @@ class Sickness:
         return self.reason is None and self._contrary == 1
 
     def record(self, failure: str | None, now: float) -> None:
-        """Take the result of a check, which is None for a pass."""
+        """Record the result of a check, which is None for a pass, and update ``reason``."""
         # a starting member is sick until its first pass
         if not self._has_passed or (failure is None) is (self.reason is None):
             self.reason, self._contrary = failure, 0
@@ -117,14 +117,14 @@ class Sickness:
 
 
 def with_sickness(metadata: Mapping[str, str], reason: str | None) -> dict[str, str]:
-    """Return the metadata with the marks of a sick member, or without them if there is no ``reason``."""
+    """Return the metadata with the entries of a sick member, or without them if ``reason`` is None."""
     earlier = (SENDER_KEY, SICK_KEY) if metadata.get(SENDER_KEY) == SICK else ()
     kept = {key: value for key, value in metadata.items() if key not in earlier}
     return kept if reason is None else kept | {SENDER_KEY: SICK, SICK_KEY: reason}
 
 
 def require_room(metadata: Mapping[str, str]) -> None:
-    """Raise :class:`MetadataError` if a member with these metadata could not say that it is sick."""
+    """Raise :class:`MetadataError` if these metadata leave no room for the entries of a sick member."""
     size = sum(
         len(key.encode()) + len(value.encode()) for key, value in with_sickness(metadata, None).items()
     )

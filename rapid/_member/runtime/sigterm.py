@@ -5,8 +5,9 @@ A handler in Python runs only on the main thread, which may be inside a long cal
 halts the main thread, so that the program takes no further step, as without the library.
 
 Both handlers stand in for ``SIG_DFL``: the program reads ``SIG_DFL`` where they are installed, and installs
-them by setting it. uvicorn, ddtrace and coverage end a process by setting the default and raising the signal
-again, and only a wrapper of ``signal.signal`` can act between those two steps.
+them by setting it. An ordinary handler would not do: uvicorn, ddtrace and coverage end a process by setting
+the default and raising the signal again, and only a wrapper of ``signal.signal`` can act between those two
+steps.
 """
 
 from __future__ import annotations
@@ -36,16 +37,17 @@ PING_INTERVAL = 0.02
 MARGIN = 3.0
 """Seconds for the log's last lines, after which the process exits in any case."""
 DUPLICATE_WINDOW = 0.75
-"""Seconds within which another SIGTERM is the same request: parents forward what their group got."""
+"""Seconds within which another SIGTERM counts as the same request, because a parent may forward a signal that
+its whole process group has received."""
 STATUS = 128 + SIGTERM
-"""The exit status where the signal cannot end the process: what a shell would report for it."""
+"""The exit status if SIGTERM cannot terminate the process, as for PID 1. A shell reports the same for it."""
 
 # `signal` looks these functions up at each call, so wrappers here also serve `from signal import signal`
 try:
     _signal: Any = import_module("_signal")
     _set_actual, _get_actual, _DEFAULT = _signal.signal, _signal.getsignal, _signal.SIG_DFL
 except (ImportError, AttributeError):
-    _signal = SimpleNamespace()  # no call passes it, as `_wrap_signal` finds out
+    _signal = SimpleNamespace()  # the wrappers are then never called, which `_wrap_signal` detects
     _set_actual, _get_actual, _DEFAULT = signal.signal, signal.getsignal, signal.SIG_DFL
 
 
@@ -62,7 +64,7 @@ class Leaver(Protocol):
 
 
 class _Watch:
-    """The handler in C, and the thread that it wakes through a pipe."""
+    """The SIGTERM handler in C, and the thread that it wakes through a pipe to make the members leave."""
 
     def __init__(self) -> None:
         self.reader, self.writer = os.pipe()
@@ -113,7 +115,7 @@ _fork = threading.local()
 
 
 def prepare() -> None:
-    """Do the main thread's part of :func:`register`, which another thread is about to call."""
+    """Install the handlers on the main thread, before another thread calls :func:`register`."""
     if _can_handle() and is_main_thread():
         with _lock:
             if _wrap_signal():
@@ -135,7 +137,7 @@ def _can_handle() -> bool:
 
 
 def unregister(member: object) -> None:
-    """Forget a member that has ended. The watch ends with the last one."""
+    """Forget a member that has ended. After the last one, remove the handler in C and end its thread."""
     global _members, _watch
     with _lock:
         _members = {one: None for one in _members if one is not member}
@@ -155,13 +157,13 @@ def restore_default() -> None:
 
 
 def await_end() -> None:
-    """Keep a process that has received SIGTERM from exiting with another status."""
+    """Block if SIGTERM is ending the process, so that the program cannot exit with another status."""
     if _is_ending and _watch is not None:
         _watch.thread.join()
 
 
 def _wrap_signal() -> bool:
-    """Install the wrappers, and return whether the program's calls pass them.
+    """Wrap ``signal.signal`` and ``getsignal``, and return whether the program's calls reach the wrappers.
 
     If they do not, removing the handler in C would also remove a handler that the program has set since.
     """
@@ -179,21 +181,21 @@ def _wrap_signal() -> bool:
 
 
 def _unwrap_signal() -> None:
-    """Remove the wrappers, unless they have a handler to disguise, or another library has wrapped them."""
+    """Remove the wrappers of ``signal``, unless they are still needed or another library has wrapped them."""
     is_needed = _members or _watch is not None or _get_actual(SIGTERM) is _halt
     if not is_needed and getattr(_signal, "signal", None) is _set_handler:
         _signal.signal, _signal.getsignal = _set_actual, _get_actual
 
 
 def _get_handler(number: int, /) -> object:
-    """Serve :func:`signal.getsignal`."""
+    """Replace :func:`signal.getsignal`: report the library's handler as ``SIG_DFL``."""
     global _was_asked
     _was_asked = True
     return _disguise(_get_actual(number))
 
 
 def _set_handler(number: int, handler: object, /) -> object:
-    """Serve :func:`signal.signal`."""
+    """Replace :func:`signal.signal`: ``SIG_DFL`` for SIGTERM installs the handlers while a member runs."""
     if number != SIGTERM or not is_main_thread():
         return _disguise(_set_actual(number, handler))
     with _lock:
@@ -210,7 +212,7 @@ def _disguise(handler: object) -> object:
 
 
 def _stand_in() -> None:
-    """Replace the default effect of SIGTERM, if it applies and a member is running."""
+    """Install the library's SIGTERM handlers, if a member is running and the program has no handler."""
     global _watch
     if not (_members and _is_unhandled()):
         return
@@ -245,9 +247,10 @@ def _halt(number: int, frame: FrameType | None) -> None:
 
 
 def _end_at_second_signal(reader: int, timeout: float) -> NoReturn:
-    """Deny the members any stay beyond their usual ``timeout``.
+    """Wait for a second SIGTERM, and then end the process once the usual ``timeout`` of a leave is over.
 
-    An ordinary leave goes on, because stop scripts repeat the signal until the process has ended.
+    A voter then no longer stays for its vote. An ordinary leave goes on, because stop scripts repeat the
+    signal until the process has ended.
     """
     began = monotonic()
     # the handler in C writes a traceback; the one in Python may write its mark long after the signal

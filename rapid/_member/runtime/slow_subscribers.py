@@ -20,11 +20,11 @@ class Lag:
     def __init__(self, feed: Feed, reader: Reader) -> None:
         self._feed, self._reader = feed, reader
         self._newest, self._since = -1, 0.0
-        """The number of the newest change at some time, and that time. No earlier change is younger."""
+        """A change's number and a time at which it was the newest. All changes up to it are that old."""
         self._has_warned = False
 
     def check(self, callback: object) -> None:
-        """Look at the age of the reader's last change, before a call for it."""
+        """Warn if the change that ``callback`` is about to receive has waited for over ``FAR_BEHIND``."""
         if self._reader.taken > self._newest:
             self._newest, self._since = self._feed.published, clock()
         elif not self._has_warned and (seconds := clock() - self._since) > FAR_BEHIND:
@@ -38,7 +38,7 @@ class Lag:
             )
 
     def on_slow_call(self, callback: object) -> None:
-        """Report a slow call. Its delay needs no second warning."""
+        """Warn that a callback has run for ``SLOW_CALL`` seconds, and do not count that delay as lag too."""
         self._newest = -1
         report_slow_call(
             callback, SLOW_CALL, "give it a timeout, or start long work with asyncio.create_task()"
@@ -46,7 +46,7 @@ class Lag:
 
 
 def report_slow_call(callback: object, seconds: float, remedy: str) -> None:
-    """Warn of one call for which the later ones have waited so long."""
+    """Warn that one call of a callback has delayed the later calls by ``seconds``."""
     log.report(
         WARNING,
         "a subscriber's callback delays all later calls",

@@ -20,7 +20,8 @@ from rapid._member.transport import resolver as system
 from rapid.overlay.member import Endpoint
 
 FIRST_PATIENCE = 4.0
-"""Seconds for which a new target waits for the system's resolver. A joiner waits 5 s for a name."""
+"""Seconds for which the look-up of a new SRV target waits for the system's resolver before it accepts another
+answer. A joiner waits 5 s for a name."""
 GRACE = 0.5
 """Seconds for which a look-up waits for a second source, which may never answer."""
 ATTEMPTS = 16
@@ -72,7 +73,10 @@ class SrvRecords:
         return targets
 
     async def getaddrinfo(self, host: str, port: int) -> Addresses:
-        """Resolve a name by the system, and a target that the system lacks by the answer or the resolver."""
+        """Resolve a name with the system's resolver. For an SRV target, fall back to DNS itself.
+
+        The fallback uses the addresses in the SRV response, or else asks this object's resolver.
+        """
         target = self._targets.get(host.lower().removesuffix("."))
         if target is None:
             return await system.getaddrinfo(host, port)
@@ -91,7 +95,10 @@ class SrvRecords:
             raise
 
     async def _ask_both(self, target: _Target, host: str, port: int) -> Addresses:
-        """Prefer the system's answer. If it comes too late, it is preferred from the next look-up on."""
+        """Ask both resolvers for a target's addresses, and prefer the system's answer if it is in time.
+
+        If it comes late, it is preferred from the next look-up on.
+        """
         if target.overdue and (found := await self._ask_resolver(target, host, port)):
             return found  # a thread that hangs cannot be ended: one for each name is enough
         by_system = asyncio.create_task(system.getaddrinfo(host, port))

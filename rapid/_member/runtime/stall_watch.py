@@ -1,4 +1,4 @@
-"""One member's account of its own delays: from a busy interpreter, a slow disk or a suspension."""
+"""Records why the library's thread was delayed: by a busy interpreter, a slow disk or a suspension."""
 
 from __future__ import annotations
 
@@ -25,11 +25,12 @@ if TYPE_CHECKING:
 PAUSE = 2
 """Probe intervals by which a check must be late to show that the process did not run."""
 NOTABLE = 0.25
-"""The share of ``probe_timeout`` from which a wait for the GIL adds to a busy interpreter."""
+"""The fraction of ``probe_timeout`` from which a wait for the GIL counts towards the sum of long waits."""
 LEAST_LEFT, LOOK_AGAIN = 0.5, 0.1
-"""The share of a lease that punctual renewals always leave, and the share between two looks below that."""
+"""The fraction of a lease that is always left if renewals are on time, and the fraction between two checks
+when less is left."""
 PREPARE_AFTER = 4.0
-"""Seconds after which a member without a lease loads the defence of its GIL share, which its start skips."""
+"""Seconds after its start at which a member without a lease loads the system calls against GIL starvation."""
 WARN_EVERY = 60.0
 """The fewest seconds between two warnings of a busy interpreter."""
 
@@ -44,7 +45,7 @@ class Stall(NamedTuple):
 
 
 class StallWatch:
-    """Tells why this process was late. Any thread may ask for the counts and the explanations.
+    """Explains one member's delays. Any thread may ask for the counts and the explanations.
 
     ``loop`` is the library's. Only a :class:`GilLoop` measures the waits for the GIL.
     """
@@ -66,12 +67,12 @@ class StallWatch:
         self._checked_at = inf
         self._warned_at = -inf
         self.pause = Stall(-inf, 0.0, is_gil=False)
-        """The last time at which a check was late, by the member's clock. It includes a machine's sleep."""
+        """The last pause that made :meth:`check` late. Unlike the meter, it notices a sleeping machine."""
         if self._gil is not None:
             self._gil.members[self] = options.share_gil
 
     def stop(self) -> None:
-        """Take no further part in the process's measurements."""
+        """Freeze the counters, and withdraw this member's ``share_gil`` setting from the process."""
         self._final = self.counts()
         if self._gil is not None:
             self._gil.members.pop(self, None)
@@ -88,7 +89,7 @@ class StallWatch:
         return counts
 
     def check(self) -> None:
-        """Note whether this call is late. Call it once in each probe interval."""
+        """Record a pause of the process if this call is late. Call it once in each probe interval."""
         self.pause, self._checked_at = self._find_pause(), self._clock()
         if self._gil is not None and monotonic() > self._began_at + PREPARE_AFTER:
             self._gil.prepare()
@@ -108,7 +109,7 @@ class StallWatch:
         return Stall(now, late + interval / 2, is_gil=False) if late > PAUSE * interval else self.pause
 
     def explain_stall(self, within: float, at_least: float) -> str | None:
-        """Name the longest delay of the last ``within`` seconds with its remedy, if it was that long."""
+        """Describe the longest delay of the last ``within`` seconds; None if it was below ``at_least``."""
         stalls, pause = self._list_stalls(within), self._find_pause()
         writes = self.disk.list_stalls(within)
         explained = sum(one.seconds for one in stalls) + sum(one.seconds for one in writes)
@@ -123,7 +124,7 @@ class StallWatch:
     def list_notable(self, within: float) -> list[tuple[float, bool, str]]:
         """Return the longest wait for the GIL and the longest pause, if they could cost a lease.
 
-        Each has its age, whether it is the former, and its explanation.
+        Each entry has the delay's age in seconds, whether it was a wait for the GIL, and its explanation.
         """
         stalls, found = self._list_stalls(within), []
         for is_gil in (True, False):
@@ -144,7 +145,7 @@ class StallWatch:
         )
 
     def explain_crowding(self, within: float, at_least: float) -> str | None:
-        """Name the sum of the long waits for the GIL in the last ``within`` seconds, if it is that large."""
+        """Describe the long GIL waits of the last ``within`` seconds, if they total ``at_least``."""
         notable = NOTABLE * self._settings.probe_timeout
         waits = [one.seconds for one in self._list_stalls(within) if one.is_gil and one.seconds >= notable]
         if sum(waits) < at_least:
@@ -153,14 +154,14 @@ class StallWatch:
         return causes.explain_gil_wait(summary, self._find_obstacle(), self._advise(sum(waits)))
 
     def _advise(self, seconds: float) -> str:
-        """Return the settings with which such a wait would do no harm."""
+        """Return advice on the settings that would make a wait for the GIL of this length harmless."""
         allowance, lease = self._settings.busy_timeout, "raise lease to keep exclusive work"
         if seconds < allowance:
             return lease
         return f"{'raise' if allowance else 'set'} busy_timeout to stay a member and {lease}"
 
     def _find_obstacle(self) -> str | None:
-        """Return why the library leaves the switch interval alone, if it does."""
+        """Return advice on how to let the library change the switch interval, or None if it already may."""
         assert self._gil is not None, "it has measured the wait"
         if not self._gil.may_switch:
             return "set share_gil=True on all members of this process"
@@ -180,7 +181,7 @@ class StallWatch:
         return [stall for stall in map(Stall._make, gil.meter.stalls.copy()) if stall.ended_at > since]
 
     def guard_renewals(self, lease: LeaseClient) -> None:
-        """Have the calling event loop step aside for the library's thread whenever a renewal is overdue.
+        """Have the calling event loop yield the GIL to the library's thread whenever a renewal is overdue.
 
         Only a holder of the GIL can shorten the switch interval. So a loop that becomes busy at once could
         otherwise keep the GIL from the library until the lease has ended.

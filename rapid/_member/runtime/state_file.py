@@ -179,7 +179,7 @@ class StateFile:
             self._connection.execute(f"PRAGMA user_version = {FORMAT}")
 
     def _is_empty(self) -> bool:
-        """Whether this is a new database. Raises an error when it is another one than a state file."""
+        """Return whether the database is new. Raise if it is not a state file that this release can read."""
         [application_id] = self._connection.execute("PRAGMA application_id").fetchone()
         [version] = self._connection.execute("PRAGMA user_version").fetchone()
         [tables] = self._connection.execute("SELECT count(*) FROM sqlite_master").fetchone()

@@ -1,4 +1,14 @@
-"""Passes changes to the callbacks of ``subscribe`` and ``watch``, on an event loop or on a thread."""
+"""Passes changes to the callbacks of ``subscribe`` and ``watch``, on an event loop or on a thread.
+
+The calls of one subscription share a task, so that one call can exit a context that an earlier call has
+entered. But a callback may also cancel that task, for example through a timeout that fires late. Ending the
+subscription at each cancellation would then silently stop the callbacks, and ignoring cancellations would
+keep ``asyncio.run`` from finishing.
+
+So a second task, the *sentinel*, runs no callback and only waits. A shutdown cancels both tasks, and ends the
+subscription. If only the task of the calls is cancelled, the running call fails, and a new task makes the
+later calls.
+"""
 
 from __future__ import annotations
 
@@ -32,11 +42,11 @@ CLOSE_GRACE = 1.0
 
 _own_call: ContextVar[Future[None] | None] = ContextVar("rapid watch call", default=None)
 _origin: ContextVar[object] = ContextVar("rapid subscriber's call", default=None)
-"""Identifies a call, also in the tasks that it starts."""
+"""Identifies the running call of a callback, also in the tasks that the callback starts."""
 
 
 class WatchCalls:
-    """The running calls of a member's watches, which should be over when the application cleans up."""
+    """Tracks the running callbacks of a member's watches, so that closing the member can wait for them."""
 
     def __init__(self, feed: Feed) -> None:
         self._feed = feed
@@ -44,9 +54,9 @@ class WatchCalls:
 
     @contextmanager
     def admit(self, callback: object) -> Iterator[bool]:
-        """Surround a call, and yield whether it may begin."""
+        """Track one call of a callback, and yield whether it may begin: not after the member has closed."""
         ended = uncancellable_future()
-        self._running[ended] = callback  # first: finish() looks after the feed has closed
+        self._running[ended] = callback  # registered first, because finish() reads this after the feed closes
         _own_call.set(ended)
         try:
             yield not self._feed.closed
@@ -55,7 +65,7 @@ class WatchCalls:
             ended.set_result(None)
 
     async def finish(self) -> None:
-        """Wait a moment for the calls. Late ones go on, because they may be saving data."""
+        """Wait up to ``CLOSE_GRACE`` for running callbacks. Late ones continue: they may be saving data."""
         ends = [end for end in self._running.copy() if end is not _own_call.get()]
         if not ends:
             return
@@ -68,7 +78,7 @@ class WatchCalls:
 class _Sentinel(asyncio.Task[Any]):
     """A task that runs no callback, so its cancellation means a shutdown, unless a call has caused it.
 
-    It gives way to a call that waits for it, as a callback does that awaits all other tasks.
+    It ends when a callback awaits it, so that a callback which awaits all other tasks does not hang.
 
     This patches asyncio: it overrides two methods of ``Task`` to learn who cancels or awaits it, which
     asyncio does not promise to call. The patch is frozen. Programs rely on it, but do not extend it.
@@ -128,7 +138,7 @@ class Subscription:
         return self._context.run(create_held_task, work)
 
     def _post_sentinel(self) -> None:
-        """A shutdown cancels the sentinel together with the worker; a callback cancels only the worker."""
+        """Start a new sentinel task. A shutdown cancels it with the worker; a callback, only the worker."""
         self._sentinel = _Sentinel(self._is_in_call, self._on_sentinel_ended)
 
     def _is_in_call(self) -> bool:
@@ -147,7 +157,7 @@ class Subscription:
             self._end_cancelled()
 
     def _end_cancelled(self) -> None:
-        """End after a cancellation, and warn unless the member ends too."""
+        """End the subscription because its task was cancelled, and warn unless the member is ending too."""
         feed, was_ended = self._feed, self._ended
         self.end()
         if was_ended:
@@ -192,7 +202,7 @@ class Subscription:
         self._due.extend(self._list_calls(change))
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
-        """Make a call, and return whether the next may use the same task.
+        """Call one callback, and return whether the next call may run on the same task.
 
         Calls share one until it is cancelled: a call may exit a context that an earlier one has entered.
         """

@@ -1,4 +1,4 @@
-"""Lets many tasks wait for views through one reader, so that a view wakes only those that it concerns."""
+"""Lets many tasks wait for views through one reader, so that a view wakes only the tasks that it matches."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Predicate = Callable[[View], bool]
 
 
 class ViewWaits:
-    """The waits for one member's views. Each event loop has a reader of its own while a task waits there."""
+    """The tasks that wait for one member's views. Those of one event loop share a reader of the feed."""
 
     def __init__(self, feed: Feed) -> None:
         self._feed = feed

@@ -1,4 +1,16 @@
-"""Watches a running member for problems that no event of the protocol reports, and finds their causes."""
+"""Watches a running member for problems that no event of the protocol reports, and finds their causes.
+
+The protocol reports a lost quorum or an eviction, but not its cause. It reports nothing at all when a member
+looks healthy but gets no lease, or cannot reach one peer. An operator would see only that work has stopped.
+
+So the watchdog compares the evidence of the node, the transport and the ``StallWatch``, once in each probe
+interval and at each event. It writes the likely cause to the member's status and its log. It never gives the
+node an input, so a wrong guess cannot change a view or a lease.
+
+Logging each error where it occurs would be simpler, but misleading: connections fail at every ordinary crash,
+and a member that was suspended sees the same timeouts as one that was cut off. So most problems must last
+before they are reported, and an eviction is blamed on a pause of this process before the network.
+"""
 
 from __future__ import annotations
 
@@ -43,18 +55,21 @@ if TYPE_CHECKING:
     from rapid.protocol.node import Node
 
 JOIN_PATIENCE = 5.0
-"""Seconds after which a member that has not joined says why."""
+"""Seconds after which a member that has not joined yet logs the reason."""
 FOUNDING_PATIENCE = 10
-"""The time after which survivors say why nobody replaces their cluster, in ``join_attempt_timeout``."""
+"""The time after which the survivors of a cluster that has lost its voters log why no new one is founded, as
+a multiple of ``join_attempt_timeout``."""
 UNREACHABLE_AFTER = 8
-"""Probe intervals for which connections to a member must fail. A member that has failed is removed sooner."""
+"""Probe intervals for which connections to a member must fail before it is reported as unreachable. A member
+that has crashed is removed sooner."""
 BLOCKED_AFTER = 10
-"""Leases without a renewal, or without a call of the grantor of locks. A failover takes about half."""
+"""Lease durations without a renewal, or without a call from the grantor of locks, after which work is
+reported as blocked. A failover takes about half as long."""
 PAUSE_KEPT = 30
 """Probe intervals for which a pause or an outage counts as the cause of an eviction."""
 WARM_UP = 2.5
-"""Waits of the witness after a start, in which work may wait for it: one for this member's own listing,
-and one until its predecessors are dropped."""
+"""The time after a member's start for which it is normal that work waits for the witness, as a multiple of
+the witness's ``wait``: one for this member to be listed, and one until its predecessors are dropped."""
 SILENT_CHECKS = 20
 """Checks after which a silent replica is logged. Behind a service mesh, each replica starts like that."""
 NAMED = 20
@@ -78,7 +93,7 @@ class Watchdog:
         self.planned_stops: BoundedDict[tuple[NodeId, int], None] = BoundedDict(REMOVALS)
         """The removals after an announced stop, each with its version: a durable voter keeps its node id."""
         self.other_cluster: tuple[float, OtherClusterFound] | None = None
-        """The last other cluster that was found, and when."""
+        """When this member last found another cluster, and the event that reported it."""
         self.started_at = self.installed_at = 0.0
         self._lifecycle = lifecycle
         self._interval = options.settings.probe_interval
@@ -96,12 +111,12 @@ class Watchdog:
         self._logged_mismatches: set[Endpoint] = set()
         self._was_cleared = False
         self._has_resumed = False
-        """Whether the member is still the one of its state file."""
+        """Whether the member has resumed from its state file, and has not been evicted since."""
         self._node_id: NodeId | None = None
         """The member's id in its last view. The node has another one by the time it reports an eviction."""
 
     def start(self, node: Node) -> None:
-        """Begin to check. The port is bound."""
+        """Start the periodic checks, once the member's port is bound."""
         self.node = node
         self._has_resumed = self.driver.restored is not None
         self.started_at = clock()
@@ -116,7 +131,7 @@ class Watchdog:
             self.feed.conditions.problems["uwsgi"] = problem
 
     def await_join(self) -> None:
-        """Begin the wait after which the member says why it has not joined."""
+        """Start the timer after which the member logs why it has not joined."""
         if self._timer is not None:
             self._join_timer = asyncio.get_running_loop().call_later(JOIN_PATIENCE, self._check_join)
 
@@ -128,7 +143,10 @@ class Watchdog:
         self._timer = None
 
     def observe(self, event: Event) -> str:
-        """Take an event before the application does. Return its likely cause, if it is a problem."""
+        """Update the status for an event of the node, before the application sees the event.
+
+        Returns the likely cause of an eviction or a lost quorum, and otherwise an empty string.
+        """
         match event:
             case LeaseRenewed():
                 self._renewed_at = clock()
@@ -177,7 +195,7 @@ class Watchdog:
             transport.refusals.admitted(joiner.endpoint)
 
     def _is_restart(self) -> bool:
-        """Return whether an eviction concerns the process that has left the state file behind."""
+        """Return whether an eviction only means that the member was removed before its restart."""
         is_new = not self.feed.conditions.confirmed or clock() - self.started_at < PAUSE * self._interval
         return is_new and self._has_resumed
 
@@ -254,7 +272,7 @@ class Watchdog:
         )
 
     def _check_replicas(self) -> None:
-        """Name the listed replicas that are harmless now, but would stop the work after an outage."""
+        """Report listed replicas that never answer, which would block exclusive work after an outage."""
         silent = self.node.find_silent_replicas(clock()) if self.lease.is_wanted else []
         self._silent_checks = self._silent_checks + 1 if silent else 0
         if not silent:
@@ -294,7 +312,7 @@ class Watchdog:
                 self._lifecycle.still_joining(JOIN_PATIENCE, problem)
 
     def check_peers(self) -> None:
-        """Update the members that cannot be reached."""
+        """Update the status with the members that are unreachable, or whose TLS does not match."""
         limit = UNREACHABLE_AFTER * self._interval
         if outages := self._find_outages():
             self._last_outages = clock(), outages
@@ -342,13 +360,13 @@ class Watchdog:
         self.feed.conditions.blocked = obstacle
 
     def _is_news(self, obstacle: str | None) -> bool:
-        """Return whether work has just stopped or resumed, or another cause has lasted for two checks."""
+        """Return whether to log ``obstacle``: work has stopped or resumed, or a new cause was seen twice."""
         if obstacle is None or self.feed.conditions.blocked is None:
             return obstacle != self.feed.conditions.blocked
         return obstacle == self.feed.conditions.blocked != self._logged_obstacle
 
     def _find_obstacle(self) -> str | None:
-        """Return why a healthy member's exclusive work or locks cannot be served, or None."""
+        """Return why a healthy member's exclusive work or locks are blocked, or None."""
         if self.feed.conditions.outranked.rival is not None:
             self._could_work_since = clock()
             return str(self.feed.conditions.outranked)

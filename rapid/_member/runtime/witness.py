@@ -1,4 +1,4 @@
-"""Asks a witness for its list of replicas, again and again."""
+"""Polls a witness for its list of replicas."""
 
 from __future__ import annotations
 
@@ -28,19 +28,22 @@ RETRY_PAUSES = (0.05, 0.1, 0.1)
 NAMED = 5
 """The most addresses that an error names."""
 LOOKUP_SHARE = 2 / 7
-"""The fraction of the wait that a look-up may take. A later answer would break the series anyway."""
+"""The fraction of the witness's ``wait`` that a look-up may take. A later answer would come too late to count
+as part of an unbroken series of answers."""
 SHORTEST_PAUSE = 1.0
 """Seconds between the look-ups of a process that joins, or whose listing is about to lapse."""
 LONGEST_PAUSE = 10.0
-"""The most seconds between two look-ups at a :class:`Platform`. They are lost from an outage's allowance."""
+"""The most seconds between two look-ups at a :class:`Platform`. Each second of this pause shortens the outage
+of the platform that exclusive work survives."""
 SEARCH = f"{PROVIDER}'s search for other releases"
 
 OnList = Callable[[Sequence[Endpoint], float, Details], bool]
-"""Takes an answer and the beginning of its look-up. Returns whether the witness blocks the member's work."""
+"""Receives a witness's list, the start time of its look-up, and its details. Returns whether the witness
+blocks the member's work."""
 
 
 class Platform(ABC):
-    """A provider that knows more than addresses. Its methods raise OSError."""
+    """A seed provider, such as Kubernetes, that also describes its replicas. Its methods raise OSError."""
 
     risk: str | None = None
     """Why the list may omit the replicas of another release."""
@@ -100,7 +103,7 @@ class Witnessing:
 
 
 class WitnessedDiscovery(Discovery):
-    """Gives the node every answer of a witness, and as seeds the last one that had this member.
+    """Passes every list of a witness to the node. The seeds are the last list that included this member.
 
     So a process joins only once it is listed, and never gets work that it may not do.
     """
@@ -178,7 +181,7 @@ class WitnessedDiscovery(Discovery):
             await asyncio.sleep(asked_at + min(max(pause, SHORTEST_PAUSE), self._interval) - clock())
 
     def _choose_timeout(self) -> float:
-        """Return the seconds for a look-up. One that hangs must leave time for another before the lapse."""
+        """Return a look-up's timeout, which leaves time to retry before this member's listing lapses."""
         left = self._lapses_at - clock()
         return min(LOOKUP_SHARE * self._wait, 2 * left / 3 if left > 0 else inf)
 
@@ -188,7 +191,7 @@ class WitnessedDiscovery(Discovery):
         return found
 
     def _begin_search(self) -> None:
-        """Search for siblings beside the look-ups, which a large namespace must not delay."""
+        """Search for unlisted replicas of this service, in a task that does not delay the look-ups."""
         if self._platform and self._platform.searches and (self._searching is None or self._searching.done()):
             self._searching = asyncio.get_running_loop().create_task(self._search_once(self._platform))
 

@@ -9,7 +9,13 @@ thread in three ways:
   it, and restarts the interval, so the waiter never gets to ask.
 - A long call into C, such as ``json.loads``, ignores the request until it returns.
 
-:mod:`.meter` measures the waits, and so tells when the thread is *starved*. Meanwhile :mod:`.system_calls`
-reduces its acquisitions to one for each wake-up, and :mod:`.patience` shortens that one. :mod:`.selector`
-connects the three. All this needs the thread's resource usage and timer slack, which only Linux has.
+:mod:`.meter` measures the waits, and so tells when the thread is *starved*. During a starvation,
+:mod:`.system_calls` reduces the thread's acquisitions to one for each wake-up, and :mod:`.patience` shortens
+the wait for that one. :mod:`.selector` connects the three. All this needs the thread's resource usage and
+timer slack, which only Linux has.
+
+Without this package, a CPU-bound application delays probes and lease renewals until its member loses its
+lease or is removed. A permanently short switch interval would be simpler. But it costs the application
+throughput, and does not put the library's thread ahead of other waiters. So the interval changes only during
+a starvation. Nothing here can interrupt a long call into C; ``Settings.busy_timeout`` is for that.
 """

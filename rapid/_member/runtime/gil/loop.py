@@ -1,4 +1,4 @@
-"""The library's event loop, with the selector that watches its share of the GIL."""
+"""The library's event loop, with a selector that measures how long its thread waits for the GIL."""
 
 from __future__ import annotations
 

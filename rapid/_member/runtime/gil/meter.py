@@ -41,32 +41,32 @@ class Wait(NamedTuple):
 
     seconds: float
     step: float
-    """The most seconds between two wake-ups, on average. It is below the switch interval only if the holder
-    keeps releasing the GIL for a moment."""
+    """An upper bound of the average seconds between two wake-ups. It is below the switch interval only if the
+    GIL's holder keeps releasing it for a moment."""
 
 
 NO_WAIT = Wait(0.0, inf)
 
 
 class Meter:
-    """Takes readings on one thread. Other threads may read its attributes."""
+    """Measures one thread's waits for the GIL. Other threads may read its attributes."""
 
     def __init__(self) -> None:
         self.waited = 0.0
-        """The seconds of all waits."""
+        """The total seconds that the thread has waited for the GIL."""
         self.stalls = deque[tuple[float, float, bool]](maxlen=STALLS_KEPT)
         """The last long delays: when each ended, its seconds, and whether it was a wait for the GIL."""
         self.wakeups_of_work = WAKEUPS_OF_START
         self.restart()
 
     def restart(self) -> None:
-        """Begin anew, on the calling thread."""
+        """Start measuring the calling thread from now, ignoring the time since the last reading."""
         self._read_at = self._counted_at = monotonic()
         self._usage = resource.getrusage(resource.RUSAGE_THREAD)
         self._process_wakeups = resource.getrusage(resource.RUSAGE_SELF).ru_nvcsw
 
     def read(self, now: float, slack: float, slept: float, may_have_slept: float) -> Wait:
-        """Take a reading. Since the last one, the thread has slept on purpose once, or not at all.
+        """Return the wait for the GIL since the last reading. The thread has slept at most once since then.
 
         The sleep has lasted between ``slept`` and ``may_have_slept`` seconds. ``slack`` is the thread's
         timer slack beyond the usual one.
@@ -88,7 +88,10 @@ class Meter:
         return wait
 
     def skip_write(self, now: float, *, is_starved: bool = False) -> bool:
-        """Leave out the write since the last reading. Return False if waits for the GIL explain it."""
+        """Exclude the disk write since the last reading from the measured delays, and return True.
+
+        If waits for the GIL explain the write's duration, exclude nothing and return False.
+        """
         wakeups = resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw - self._usage.ru_nvcsw
         # beside a busy application any wake-up may be for the GIL: a disk with a cache causes none
         timed = (wakeups - (0 if is_starved else WAKEUPS_OF_WRITE)) * (sys.getswitchinterval() + TIMER_SLACK)

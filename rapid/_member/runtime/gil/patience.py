@@ -17,15 +17,17 @@ from math import isclose
 DEFAULT = 0.005
 """CPython's own switch interval. The application has chosen any other one, which is never changed."""
 SHORTEST = 0.00025
-"""A holder with shorter steps releases the GIL so often that a waiter soon finds it free."""
+"""The shortest switch interval that is set. A holder that releases the GIL more often than this lets a waiter
+find it free soon."""
 WAKEUPS = 8000
 """The most wake-ups a second of all waiting threads; more would cost throughput. Many waiters need no short
 interval, because the holder wakes each of them seldom."""
 CROWD, SLACK = 3, 0.6
-"""From so many waiting threads on, the slack is this share of the interval. It also delays the timers."""
+"""From ``CROWD`` waiting threads on, the timer slack is the fraction ``SLACK`` of the switch interval. Slack
+also delays the thread's timers."""
 LEAST_SLACK = 0.1
-"""The share at all other times. A crowd can begin in an instant, and only the thread itself can take slack;
-without any, its first wait may outlast a lease."""
+"""The timer slack with fewer waiters, as a fraction of the switch interval. Many threads can become busy at
+once, and only the library's thread can set its own slack. Without any, its first wait may outlast a lease."""
 
 
 def choose_interval(present: float, step: float, waiters: float) -> float:
@@ -35,7 +37,7 @@ def choose_interval(present: float, step: float, waiters: float) -> float:
 
 
 class Patience:
-    """The switch interval and the slack, as far as the library has changed them. For the library's thread."""
+    """Sets and restores the switch interval and the timer slack. Only for the library's thread."""
 
     def __init__(self) -> None:
         self.slack = 0.0
@@ -50,7 +52,7 @@ class Patience:
         return not (isclose(present, self._interval) or isclose(present, DEFAULT))
 
     def adjust(self, step: float, waiters: float, *, may_switch: bool) -> None:
-        """Suit the present load. Without ``may_switch`` the switch interval is not the library's."""
+        """Adapt the timer slack to the load, and with ``may_switch`` the switch interval too."""
         if not may_switch:
             self._restore_interval()
         elif not self.is_application_set:
@@ -59,11 +61,11 @@ class Patience:
         self._set_slack((SLACK if waiters >= CROWD else LEAST_SLACK) * min(sys.getswitchinterval(), DEFAULT))
 
     def rest(self) -> None:
-        """Be ready for a load that has not begun."""
+        """Set the small timer slack that the thread keeps while it is not starved."""
         self._set_slack(LEAST_SLACK * DEFAULT)
 
     def restore(self) -> None:
-        """Undo both changes. An interval that the application has set meanwhile stays."""
+        """Restore the timer slack, and the switch interval unless the application has set it."""
         self._restore_interval()
         self._set_slack(0.0)
 

@@ -1,4 +1,4 @@
-"""The selector of the library's event loop: it notices a starvation, acts on it, and ends it."""
+"""The selector of the library's event loop, which detects and counters a starvation of the GIL."""
 
 from __future__ import annotations
 
@@ -16,16 +16,17 @@ from rapid._member.runtime.gil.meter import STALL, STRAY_WAKEUPS, Meter
 from rapid._member.runtime.gil.patience import Patience
 
 REVIEW = 10.0
-"""Seconds after a stall at which the starvation is over, unless most wake-ups have still had to wait."""
+"""Seconds after a stall at which the thread no longer counts as starved, unless most of its wake-ups have
+still had to wait for the GIL."""
 RECOUNT = 2.0
 """The most seconds between two counts of the waiting threads."""
 LINGER = 0.25
 """The share of a switch interval for which the thread keeps the GIL without work, if the last wait was a
 stall. gRPC's threads confirm a write, or deliver the next frame, in that time."""
 OVERDUE = 0.02
-"""Seconds by which the thread must be late for another one to step aside."""
+"""Seconds by which the library's thread must be late before another thread yields the GIL to it."""
 STEP_ASIDE, ATTEMPTS = 0.001, 5
-"""Seconds for which another thread then releases the GIL, and how often at most."""
+"""The seconds for which another thread then sleeps to release the GIL, and the most times that it does."""
 
 
 @cache
@@ -39,7 +40,7 @@ def _load_system_calls() -> ModuleType | None:
 
 
 class GilSelector(selectors.DefaultSelector):
-    """Takes a reading of the ``meter`` at each wake-up. A wait of ``STALL`` seconds begins a starvation."""
+    """A selector that measures each wait for the GIL. A wait of ``STALL`` seconds starts a starvation."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -54,7 +55,7 @@ class GilSelector(selectors.DefaultSelector):
         self._review_at = inf
         """When to decide whether the thread is still starved; infinite while it is not."""
         self._balance = 0
-        """The wake-ups since the last stall or review that had to wait, less those that had not."""
+        """The wake-ups since the last stall or review that waited for the GIL, minus those that did not."""
         self._count_at = 0.0
         self._linger = 0.0
         self._calls: ModuleType | None = None
@@ -70,7 +71,7 @@ class GilSelector(selectors.DefaultSelector):
         return all(self.members.copy().values())
 
     def prepare(self) -> None:
-        """Load ctypes, which would slow a member's start, and takes long during a stall. Thread-safe."""
+        """Load the ctypes system calls now, so that no stall has to wait for the import. Thread-safe."""
         if self._calls is None and (calls := _load_system_calls()) is not None:
             self._calls, self.patience.apply_slack = calls, calls.set_timer_slack
             self.meter.wakeups_of_work = STRAY_WAKEUPS  # the start is over
@@ -93,7 +94,7 @@ class GilSelector(selectors.DefaultSelector):
         return ready
 
     def read(self, now: float, slept: float = 0.0, may_have_slept: float = 0.0) -> None:
-        """Take a reading, as :meth:`Meter.read` does, and act on it."""
+        """Measure the last wait for the GIL, and enter, adjust or leave the starved mode accordingly."""
         wait = self.meter.read(now, self.patience.slack, slept, may_have_slept)
         self._due, is_stall = now + OVERDUE, wait.seconds >= STALL
         if is_stall or now >= self._count_at:
@@ -116,7 +117,7 @@ class GilSelector(selectors.DefaultSelector):
             self.patience.rest()
 
     def start(self) -> None:
-        """Begin on the calling thread, which may be a new one without slack."""
+        """Start measuring on the calling thread, which may be a new thread without timer slack."""
         self.meter.restart()
         self.patience.slack = 0.0
 
@@ -127,7 +128,7 @@ class GilSelector(selectors.DefaultSelector):
             self._relax()
 
     def step_aside(self) -> None:
-        """Let the library's thread take the GIL if it is overdue. For other threads."""
+        """Sleep briefly if the library's thread is overdue, to give it the GIL. For other threads."""
         for _ in range(ATTEMPTS):
             if monotonic() < self._due + OVERDUE:
                 return

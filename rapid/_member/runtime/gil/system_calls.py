@@ -67,11 +67,11 @@ class _GilKeepingSocket(socket.socket):
 
 
 def keep_gil_in_reads(file: object) -> None:
-    """Let a plain socket keep the GIL in reads that cannot block. Anything else stays as it is."""
+    """Make a plain socket keep the GIL during non-blocking reads. Ignore any other kind of file."""
     if type(file) is _GilKeepingSocket.__base__:  # `socket.socket` may have been patched since
         file.__class__ = _GilKeepingSocket
 
 
 def set_timer_slack(seconds: float) -> None:
-    """Let the kernel prolong each timed wait of the calling thread by so much; 0 selects the default."""
+    """Set the seconds by which the kernel may prolong this thread's timed waits; 0 selects the default."""
     _prctl(_PR_SET_TIMERSLACK, int(seconds * 1e9))

@@ -39,7 +39,7 @@ UNFINISHED: dict[str, Any] = {"status.phase": not_in(["Succeeded", "Failed"])}
 SESSION = 300.0
 """Seconds after which the credentials are read anew. lightkube keeps a token until it is rejected."""
 SHORT_PAUSE, LONGEST_PAUSE = 2, 60
-"""The seconds of ``Retry-After`` that a look-up waits out itself, and the most that are obeyed."""
+"""The longest ``Retry-After`` that a look-up sleeps through, and the longest that is obeyed, in seconds."""
 ROLE = """\
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -65,7 +65,7 @@ logging.getLogger("httpx2").addFilter(lambda line: line.levelno > logging.INFO o
 
 
 class _Session:
-    """One connection with one reading of the credentials."""
+    """A connection to the API server, with the credentials that were read when it was created."""
 
     def __init__(self, account: Path, namespace: str | None) -> None:
         try:
@@ -89,7 +89,7 @@ class _Pods(NamedTuple):
 
 
 class PodLister(Platform):
-    """A provider for any thread and event loop. Each call is one consistent read, or raises OSError."""
+    """A seed provider that lists pods, on any thread. Each call is one consistent read, or raises OSError."""
 
     def __init__(
         self, selector: str, port: int | str, namespace: str | None, account: Path, *, searches: bool
@@ -128,7 +128,7 @@ class PodLister(Platform):
         return [one for one in list_siblings(others, own, self._port, pods.date) if one.address not in listed]
 
     def _read_others(self, timeout: float) -> list[Pod]:
-        """Return the pods of the namespace; if that is too much to ask, those with one of the labels."""
+        """Return the namespace's pods or, if that fails or fills a page, those matching any selector term."""
         with suppress(OSError):
             if len(found := self._searcher.read(None, timeout, PAGE).items) < PAGE:
                 return found
@@ -139,7 +139,7 @@ class PodLister(Platform):
 
 
 class _Reader:
-    """Sends one request at a time, from any thread."""
+    """Lists pods from the API server, one request at a time, on any thread."""
 
     def __init__(self, namespace: str | None, account: Path) -> None:
         self._namespace, self._account = namespace, account

@@ -49,7 +49,7 @@ class Connection(httpx2.BaseTransport):
 
 
 def _list_namesakes(bundle: ssl.SSLContext) -> list[bytes]:
-    """Return the authorities that share a name, as during a rotation. OpenSSL may try only the first."""
+    """Return the certificate authorities that share a name, as in a rotation. OpenSSL may try only one."""
     names = [str(one["subject"]) for one in bundle.get_ca_certs()]
     counts, certificates = Counter(names), bundle.get_ca_certs(binary_form=True)
     return [one for name, one in zip(names, certificates, strict=True) if counts[name] > 1]

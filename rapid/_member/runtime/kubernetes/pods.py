@@ -39,7 +39,7 @@ def read_revision(pod: Pod | None) -> str | None:
 
 
 def list_crashed(pods: Iterable[Pod], port: int | str, now: datetime) -> frozenset[Endpoint]:
-    """Return the listed addresses of the pods with an exited container, where none declares the port."""
+    """Return the listed addresses of the pods that have an exited container and do not declare the port."""
     return frozenset(
         address
         for pod in pods
@@ -85,7 +85,10 @@ def _has_ended(pod: Pod, status: PodStatus, now: datetime) -> bool:
 
 
 def _is_on_lost_node(status: PodStatus) -> bool:
-    """Return whether the node controller has reset ``Ready``. The kubelet does that only for two reasons."""
+    """Return whether the node controller has marked the pod as not ready, because its node is lost.
+
+    The kubelet does so only for a container that is not ready, or for a readiness gate.
+    """
     conditions = {one.type: one for one in status.conditions or ()}
     ready, containers = conditions.get("Ready"), conditions.get("ContainersReady")
     if ready is None or containers is None or ready.status == "True":
@@ -94,7 +97,7 @@ def _is_on_lost_node(status: PodStatus) -> bool:
 
 
 def _awaits_restart(status: PodStatus, container: str | None) -> bool:
-    """Return whether this container, or else each one, has exited. Its back-off can last for minutes."""
+    """Return whether this container has exited or, with None, all have. A restart can take minutes."""
     states = [*(status.containerStatuses or ()), *(status.initContainerStatuses or ())]
     states = [one for one in states if container in (None, one.name)]
     return bool(states) and all(map(_has_exited, states))

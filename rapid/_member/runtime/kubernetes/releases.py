@@ -39,7 +39,10 @@ def explain_risk(selector: str) -> str | None:
 
 
 def list_siblings(pods: Iterable[Pod], own: Pod, port: int | str, now: datetime) -> list[Sibling]:
-    """Return the addresses of the pods that have the owner of ``own``, or a container like its member's."""
+    """Return the pods that may be another release of this service, by address.
+
+    Such a pod has the same controller as ``own``, or shares the name or image of its member's container.
+    """
     owner, marks, found = _find_owner(own), _list_marks(own, port), {}
     replicates = owner is not None and owner[0] in _REPLICATORS
     for pod in pods:

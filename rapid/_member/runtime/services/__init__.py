@@ -4,7 +4,7 @@ A feature begins with :func:`services_of`. Of the runtime, the transport and the
 this package and its modules list in ``__all__``:
 
 - ``calls``: requests between members. ``kept_items``, ``relay`` and ``survey`` are those that the member
-  answers itself, so that they work while an application hangs or has entered no block.
+  answers itself, so that they work while an application hangs or has entered no context.
 - ``lease_client``, ``lease`` and ``lease_rules``: exclusive work.
 - ``agreed_values``: small records that are part of each view.
 - ``inline``: a subscription without a task.
@@ -40,7 +40,7 @@ Shared = TypeVar("Shared")
 
 
 class Services(Protocol):
-    """What one member does for its features. Thread-safe.
+    """The operations that one member offers to its features. Thread-safe.
 
     The first part works at any time. The second needs a member that has started, so a feature calls
     :meth:`require_member` or :meth:`require_view` when it is entered.
@@ -52,7 +52,7 @@ class Services(Protocol):
 
     @property
     def setup(self) -> Setup:
-        """How the member was told to find its cluster."""
+        """The member's addresses, seeds and other arguments for finding its cluster."""
 
     @property
     def has_started(self) -> bool:
@@ -75,7 +75,7 @@ class Services(Protocol):
         """Whether this process created the member. In a forked child, a feature must touch nothing."""
 
     def require_same_process(self) -> None:
-        """Raise StateError in a forked child. The next two do that as well."""
+        """Raise StateError in a forked child, as :meth:`require_view` and :meth:`require_member` do too."""
 
     def require_view(self) -> View:
         """Return the newest view; raise StateError while there is none."""
@@ -99,11 +99,11 @@ class Services(Protocol):
 
     @property
     def calls(self) -> Calls:
-        """Serves and sends requests."""
+        """The object through which features send requests to other members, and serve theirs."""
 
     @property
     def lease(self) -> LeaseClient:
-        """Shares the member's lease, and announces offers of work."""
+        """The object through which contexts share the member's lease and announce their offers."""
 
     def changes(self, *, first: bool = False) -> Changes:
         """Return a reader of the changes, which the caller must close.
@@ -131,22 +131,22 @@ class Services(Protocol):
         """Run a function on the library's thread, unless the member has ended. It must not block."""
 
     def call_later(self, delay: float, function: Callable[[], object]) -> None:
-        """As :meth:`call`, after so many seconds."""
+        """Run a function on the library's thread after ``delay`` seconds, unless the member has ended."""
 
     def count(self, what: str, times: int = 1) -> None:
         """Increment a counter of ``cluster.stats`` soon. List it in :mod:`rapid._base.counters`."""
 
     def report(self, key: object, problem: str | None) -> None:
-        """Show a problem as the reason in the member's status, or remove that of this key with None."""
+        """Show a problem as the reason in the member's status. With None, remove this key's problem."""
 
     def report_hang(self, key: object, problem: str | None) -> None:
-        """As :meth:`report`, for a problem that makes the member not ready."""
+        """Show or remove a problem as :meth:`report` does, and mark the member as not ready meanwhile."""
 
     def explain(self, problem: str, guess: str = "") -> str:
-        """Add the cause that the member knows, or else ``guess``, to the text of an error."""
+        """Append the cause that the member knows, or else ``guess``, to an error message."""
 
     def before_leave(self, farewell: Callable[[], Coroutine[object, object, None]]) -> None:
-        """Have ``farewell()`` run on the library's thread each time before the member asks to leave.
+        """Register an async function that runs on the library's thread before each request to leave.
 
         The farewells of all features run at once, and the leave waits half a second for them at most.
         """
@@ -155,7 +155,7 @@ class Services(Protocol):
         """Call a function, which must not block, on any thread once the member is closed."""
 
     def shared(self, factory: Callable[[Services], Shared]) -> Shared:
-        """Return this member's one ``factory(services)``, which is created at the first use."""
+        """Return the result of ``factory(services)``, which is called only once for each member."""
 
 
 def services_of(cluster: object) -> Services:

@@ -24,7 +24,7 @@ __all__ = ["values_refusal"]
 
 
 def values_refusal(view: View) -> str | None:
-    """Return why no value can be written in this view, or None when one can."""
+    """Return why agreed values cannot be written in this view, or None if they can."""
     older = [member.endpoint for member in view.members if member.node_id.level < LEVEL_AGREED_VALUES]
     if view.follows_offers or not older:  # members that were upgraded in place keep their node ids
         return None
@@ -33,7 +33,7 @@ def values_refusal(view: View) -> str | None:
 
 
 class ValueWriter:
-    """The writes of one member, from any event loop."""
+    """Writes agreed values for one member, from any event loop."""
 
     def __init__(self, member: RunningMember, feed: Feed) -> None:
         self._member = member
@@ -42,7 +42,7 @@ class ValueWriter:
     async def compare_and_set(
         self, view: View, name: str, expected: Value | None, data: bytes | None
     ) -> Value | None:
-        """As ``Services.compare_and_set``, where ``view`` is the newest one."""
+        """Implement ``Services.compare_and_set``. ``view`` is the member's newest view."""
         nonce = DELETION if data is None else environment().random.randrange(DELETION)
         write = Value(name, 1 if expected is None else expected.revision + 1, data or b"", nonce)
 
@@ -66,7 +66,7 @@ class ValueWriter:
         return write if view.agreed_values.get(name) == (None if write.deletes else write) else None
 
     def _find_older(self) -> Endpoint | None:
-        """Return a member or a seat that cannot delete values. Views do not show the levels."""
+        """Return the address of a member or seat whose protocol level cannot delete values, or None."""
         view = self._member.configuration
         everyone = () if view is None else (*view.members, *view.seats)
         return next((member.endpoint for member in everyone if level_of(member) < LEVEL_DELETIONS), None)

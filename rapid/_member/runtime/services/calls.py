@@ -28,7 +28,7 @@ class Calls(Protocol):
     def serve_uncopied(
         self, service: str, handler: Callable[[Endpoint, Payload], Coroutine[Any, Any, bytes]]
     ) -> Callable[[], None]:
-        """As :meth:`serve`, for a handler that copies a part of a large payload itself."""
+        """Serve like :meth:`serve`, but pass a large payload as a memoryview instead of copying it."""
 
     async def request(
         self,
@@ -53,7 +53,7 @@ class Calls(Protocol):
         timeout: float | None = None,  # noqa: ASYNC109 - as above
         head: bytes = b"",
     ) -> Payload:
-        """As :meth:`request`, for a caller that copies a part of a large response itself."""
+        """Send a request like :meth:`request`, but return a large response as a memoryview, uncopied."""
 
     def notify(self, to: Endpoint, service: str, payload: bytes) -> None:
-        """Send a request to another member, and learn nothing of its fate."""
+        """Send a one-way request to another member. There is no response, and no error if it is lost."""

@@ -47,13 +47,13 @@ class Environment:
 
     is_virtual = False
     is_dead = False
-    """Whether the process was killed. Only the test that has killed a virtual one can see that."""
+    """Whether the process was killed. It can be true only for a virtual process in a test."""
 
     def __init__(self) -> None:
         self.clock: Callable[[], float] = _of_this_system()
         """Return the time in seconds. It never goes backwards, and advances during a suspension."""
         self.random: Random = SystemRandom()
-        """Unpredictable in production, and different in each forked child."""
+        """The source of randomness: unpredictable in production, and different in each forked child."""
 
     def wall_clock_ns(self) -> int:
         """Return the nanoseconds since the Unix epoch. This clock may be set at any time."""
@@ -71,7 +71,7 @@ class Environment:
 
     @contextmanager
     def entered(self) -> Iterator[None]:
-        """Run a block, and the tasks and callbacks that it creates, in this environment."""
+        """Run the ``with`` block, and the tasks and callbacks that it creates, in this environment."""
         token = current.set(self)
         try:
             yield

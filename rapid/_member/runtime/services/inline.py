@@ -36,7 +36,7 @@ class InlineSubscription:
         self._ended = False
 
     def begin(self) -> None:
-        """Begin on the running loop."""
+        """Start delivering changes on the running event loop."""
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
         self._wake()
 

@@ -1,4 +1,4 @@
-"""Asks a member which lost items of a block it still keeps for a hand-off (docs/internals/ownership.md)."""
+"""Asks a member which of the items that it has lost are still draining (docs/internals/ownership.md)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SERVICE = "kept"
 
 
 class Kept(NamedTuple):
-    """The lost items that a block has not released, and the newest view that it has followed."""
+    """The items that a context has lost but not yet released, and the newest view that it has processed."""
 
     cluster_id: str
     version: int
@@ -28,13 +28,13 @@ class Kept(NamedTuple):
 def serve_kept_items(
     calls: Calls, node_id: Callable[[], NodeId], find: Callable[[str, str], list[Kept]]
 ) -> None:
-    """Answer on the running loop, with ``find(kind, name)``: one entry for each block of that name."""
-    import json  # every member loads this module, and few have blocks
+    """Answer :func:`ask_kept_items` on the running loop. ``find(kind, name)`` gives each context's items."""
+    import json  # every member loads this module, and few have exclusive work
 
     async def answer(sender: Endpoint, payload: bytes) -> bytes:
         first, *twins = find(*json.loads(payload))
         if any(twin[:2] != first[:2] for twin in twins):
-            return b"null"  # one of them is about to follow
+            return b"null"  # the contexts are at different views, so one of them is about to change
         items = [item.hex() for kept in (first, *twins) for item in kept.items]
         return json.dumps([str(node_id()), first.cluster_id, first.version, items]).encode()
 
@@ -42,7 +42,7 @@ def serve_kept_items(
 
 
 async def ask_kept_items(calls: Calls, member: Member, kind: str, name: str, seconds: float) -> Kept | None:
-    """Return the items that a member still holds; None if that process gives no valid answer in time."""
+    """Return the lost items that a member's context has not released; None without a valid answer in time."""
     import json
 
     try:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 __all__ = ["Lease", "current"]
 
 POLL = 0.02
-"""Seconds between two looks at a member's own lease, for :meth:`Lease.renewed`."""
+"""Seconds between two checks of the lease's end in :meth:`Lease.renewed`."""
 
 
 class Lease:
@@ -107,10 +107,10 @@ class Lease:
 
 
 current: ContextVar[Lease | None] = ContextVar("rapid.lease", default=None)
-"""The lease of the exclusive work that the present task does."""
+"""The lease of the exclusive work that the current task belongs to, or None."""
 
 
 def find_lease(client: LeaseClient) -> Lease:
-    """Return the lease of the present task's work if that work is this member's, else the member's lease."""
+    """Return the current task's lease if the task does exclusive work of this member, else the member's."""
     lease = current.get()
     return lease if lease is not None and lease._client is client else Lease(lambda: client.until, client)

@@ -1,4 +1,17 @@
-"""Shares a member's lease among its exclusive work, and announces the offers of that work."""
+"""Shares a member's lease among its exclusive work, and announces the offers of that work.
+
+The node has one lease, but a member may run many contexts, on several event loops, and each learns of a view
+at its own pace. Once all members have *released* a view, new owners can usually start their items without
+waiting for the old leases to expire (docs/internals/ownership.md). If this member released a view while one
+of its contexts still ran a lost item, that item would have two owners.
+
+So the client collects a release from every context that holds the lease, and only then releases the view at
+the node. Until then, a renewal does not extend ``LeaseClient.until``. The node renews the lease only while
+there is a holder.
+
+Releasing each view as soon as the node installs it would be simpler, but the node cannot know when work on
+another thread has stopped. A lease for each context would be safe, but would multiply the renewals.
+"""
 
 from __future__ import annotations
 
@@ -33,24 +46,24 @@ Version = tuple[str, int]
 
 
 class Work(Protocol):
-    """Anything that works under a member's lease, as the member sees it. Any thread may call the methods."""
+    """The member's interface to anything that works under its lease. Any thread may call the methods."""
 
     def on_renewed(self, event: LeaseRenewed) -> None:
-        """Take a renewal, on the library's thread."""
+        """Handle a renewal of the member's lease. Called on the library's thread."""
 
     def status(self) -> WorkStatus:
         """Return the entry for ``cluster.work``."""
 
 
 class Block(Work, Protocol):
-    """Work on the items that views assign: a singleton or a set of shards."""
+    """The member's interface to a context whose items the views assign: a singleton or a set of shards."""
 
     @property
     def offer(self) -> Offer | None:
-        """What the block announces; None if it takes no items, or needs no lease."""
+        """The context's offer; None if the context takes no items, or needs no lease."""
 
     def kept(self) -> Kept:
-        """Return the lost items that are not released yet."""
+        """Return the items that this context has lost, but has not released yet."""
 
     def retire(self) -> Future[None]:
         """Hand off all items, because the member leaves."""
@@ -60,23 +73,25 @@ class Block(Work, Protocol):
 
 
 class LeaseClient:
-    """Shares one member's lease among its blocks, and has their offers announced. Thread-safe.
+    """Shares one member's lease among its contexts, and announces their offers. Thread-safe.
 
-    A block reads ``services.changes(first=True)``, holds the lease between :meth:`acquire` and
-    :meth:`give_up`, and calls :meth:`release` for each view once what the view takes away has stopped.
+    A context reads ``services.changes(first=True)``, and is a *holder* of the lease between :meth:`acquire`
+    and :meth:`give_up`. It calls :meth:`release` for each view, once it has stopped the items that it loses
+    in that view.
     """
 
     def __init__(self, member: RunningMember, feed: Feed, settings: Settings, *, idle: bool = False) -> None:
         self.clock: Callable[[], float] = member.environment.clock
         self.durations: Durations = Durations(settings.lease)
         self.until: float = -inf
-        """When the lease ends that every holder may rely on."""
+        """The time until which every holder may rely on the member's lease."""
         self.hurried = False
-        """Whether a hand-off was cancelled, so that nobody wants to wait for this member to leave."""
+        """Whether a hand-off was interrupted, as by a second Ctrl-C, so the member should leave quickly."""
         self.runs_out = False
-        """Whether the lease is meant to end, because the process does so without a hand-off."""
+        """Whether the lease is left to expire on purpose, because SIGTERM is ending the process."""
         self.inherited: Version = ("", 0)
-        """The last version in which an ended block, or an earlier process with this state file, had items."""
+        """The last view in which an exited context, or an earlier process of this member, may have had
+        items."""
         self.share_deadline: Callable[[], None] = member.share_deadline
         """Records that another process may work until the lease ends, even after this one has died."""
         self.has_stopped_work: Callable[[NodeId], bool] = member.has_stopped_work
@@ -88,9 +103,9 @@ class LeaseClient:
         self._feed = feed
         self._announcer = Announcer(member, lambda: feed.closed, idle=idle)
         self.age: OwnAge = OwnAge()
-        """The mark of the member's age. It changes with the next announcement."""
+        """The metadata entry with this member's age. A change is published by the next announcement."""
         self.is_warming_up: bool = False
-        """Whether the first lease waits for the witness, and no longer than in any new cluster."""
+        """Whether a new member's first lease is waiting for the witness, and no longer than is normal."""
         self._work: dict[Work, None] = {}
         self._blocks: dict[Block, None] = {}
         self._named: dict[tuple[str, str], tuple[Block, ...]] = {}
@@ -120,20 +135,20 @@ class LeaseClient:
 
     @property
     def work(self) -> tuple[Work, ...]:
-        """All that is registered, in that order."""
+        """All registered work, in the order of its registration."""
         return tuple(self._work)
 
     @property
     def blocks(self) -> tuple[Block, ...]:
-        """The blocks that are entered."""
+        """The contexts of singletons and shards that this member is in."""
         return tuple(self._blocks)
 
     def find_blocks(self, kind: str, name: str) -> dict[Block, Offer]:
-        """Return the entered blocks that offer to work under this name, with their offers."""
+        """Return this member's contexts that have an offer of this kind and name, each with its offer."""
         return {block: offer for block in self._named.get((kind, name), ()) if (offer := block.offer)}
 
     def register(self, work: Work) -> None:
-        """Show work in the member's status, and give it the renewals once it has acquired the lease."""
+        """Show work in the member's status, and pass it the renewals once it has acquired the lease."""
         self._work[work] = None
 
     def unregister(self, work: Work) -> None:
@@ -142,7 +157,7 @@ class LeaseClient:
         self._announcer.let_expire(work)
 
     def register_block(self, block: Block) -> None:
-        """As :meth:`register`. The member also answers for its items, and retires it before a leave."""
+        """Register a context as work that has items. The member lists them to peers, and hands them off."""
         self.register(block)
         self._blocks[block] = None
         if (offer := block.offer) is not None:
@@ -151,7 +166,7 @@ class LeaseClient:
             self._member.call(self._serve)
 
     def unregister_block(self, block: Block) -> None:
-        """As :meth:`unregister`."""
+        """Remove a context that has exited. Its offer is withdrawn soon afterwards."""
         self._blocks.pop(block, None)
         if (offer := block.offer) is not None:
             with self._lock:
@@ -165,37 +180,37 @@ class LeaseClient:
     # offers
 
     def offer(self, block: object, offer: Offer | None) -> Future[View]:
-        """Announce a block's offer, or withdraw it with None. The future gives the first view with it."""
+        """Announce a context's offer, or withdraw it with None. The future gives the view with the change."""
         return self._announcer.offer(block, offer)
 
     @property
     def has_many_blocks(self) -> bool:
-        """Whether a view change for each block would take too long."""
+        """Whether the member has so many contexts that a view change for each offer would take too long."""
         return self._announcer.has_many
 
     def with_marks(self, metadata: Mapping[str, str]) -> dict[str, str]:
-        """Return the metadata with the library's present marks in place of earlier ones."""
+        """Return the metadata with the library's entries for age, offers, sickness and idleness updated."""
         return self._announcer.with_marks(self.age.with_mark(metadata))
 
     # the lease
 
     def acquire(self, holder: object) -> None:
-        """Keep the lease renewed for a holder. A registered block gets each renewal."""
+        """Add a holder, for which the lease is kept renewed. Registered work is told of each renewal."""
         self._member.call(lambda: self._acquire(holder))
         self._member.guard_renewals()
 
     def release(self, holder: object, cluster_id: str, version: int) -> None:
-        """Confirm that the holder's work that this version takes away has stopped."""
+        """Confirm that the holder has stopped all items that it loses in this view."""
         self._member.call(lambda: self._release(holder, (cluster_id, version)))
 
     @property
     def is_held(self) -> bool:
-        """Whether the last renewal still lasts. During a hand-off that is longer than ``until``."""
+        """Whether the last renewal is still valid. During a hand-off, it can outlast ``until``."""
         renewed = self._renewed
         return max(self.until, -inf if renewed is None else renewed.until) > self.clock()
 
     def give_up(self, holder: object, last_owned: Version | None = None) -> None:
-        """Confirm that the holder works on nothing, and never will. It had items until ``last_owned``."""
+        """Remove a holder that has stopped all work for good. ``last_owned`` is its last view with items."""
         if last_owned is not None:
             with self._lock:
                 is_present = self.view is not None and self.view.cluster_id == last_owned[0]
@@ -206,18 +221,18 @@ class LeaseClient:
     # the remaining methods run on the library's thread
 
     def set_sick(self, reason: str | None) -> None:
-        """Have :meth:`with_marks` mark the member as sick, or no longer."""
+        """Set the reason why the member is sick, or None, for :meth:`with_marks` to add to the metadata."""
         self._announcer.set_sick(reason)
 
     def find_marked_members(self, view: View) -> Sequence[Member] | None:
-        """Return a view's members with their levels, which it hides; None unless it is the newest."""
+        """Return a view's members with the protocol levels that views hide; None unless it is the newest."""
         known = self._configuration
         if known is None or (str(known.cluster_id), known.version) != (view.cluster_id, view.version):
             return None
         return known.members
 
     def on_installed(self, event: Installed) -> None:
-        """Take a new version, before the blocks learn of it."""
+        """Record a new view, which every registered holder must then release. Call it before they see it."""
         configuration = self._configuration = event.configuration
         self.durations.follow(configuration, clock())
         installed = str(configuration.cluster_id), configuration.version
@@ -231,7 +246,7 @@ class LeaseClient:
             self._member.call(self._release_version)  # the node is still handling the input
 
     def on_renewed(self, event: LeaseRenewed) -> None:
-        """Pass a lease on to the blocks."""
+        """Record a renewal of the lease, and pass it to the registered holders."""
         self._renewed = event
         self._extend()
         for work in self.work:
@@ -239,7 +254,7 @@ class LeaseClient:
                 work.on_renewed(event)
 
     def _acquire(self, holder: object) -> None:
-        # it works on nothing, and begins only with a lease on this version or a later one
+        # a new holder has no work yet, and starts only with a lease on this version or a later one
         self._holders[holder] = None
         if len(self._holders) == 1:
             self._member.use_lease(True)
@@ -276,6 +291,6 @@ class LeaseClient:
             serve_kept_items(self._member.calls, lambda: self._member.node_id, self._find_kept)
 
     def _find_kept(self, kind: str, name: str) -> list[Kept]:
-        """Return what each block of this name keeps. A block that is entered later begins with no item."""
+        """Return the unreleased lost items of each context of this name; one empty entry if there is none."""
         found = [block.kept() for block in self.find_blocks(kind, name)]
         return found or [Kept(*(self._installed or ("", 0)), ())]

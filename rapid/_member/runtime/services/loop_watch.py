@@ -1,4 +1,4 @@
-"""Notices a blocked event loop for the blocks that have no ``hung_after`` of their own."""
+"""Detects a blocked event loop for the contexts that have no ``hung_after`` of their own."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class LoopWatch:
         self._services, self._block = services, block
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
         self._unanswered = 0
-        """Checks in a row without an answer. A suspended process counts none."""
+        """The consecutive checks that the loop has not answered. A suspended process makes no checks."""
         self._is_hung = self._is_stopped = False
         services.call_later(INTERVAL, self._check)
 

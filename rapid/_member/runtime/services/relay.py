@@ -30,7 +30,7 @@ _ANSWERED, _ABSENT = b"+", b"-"
 
 
 def serve_relay(services: Services) -> None:
-    """Relay calls on the running loop for the rest of the member's life. Idempotent."""
+    """Forward grantors' calls to other members, on the running loop, until the member ends. Idempotent."""
     calls = services.calls
 
     async def relay(sender: Endpoint, request: bytes) -> bytes:
@@ -54,7 +54,7 @@ def serve_relay(services: Services) -> None:
 async def request_through(
     calls: Calls, relay: Endpoint, to: Endpoint, service: str, payload: bytes, seconds: float
 ) -> bytes:
-    """Call a member through another one; otherwise as :meth:`Calls.request`.
+    """Send a request to ``to`` through the member ``relay``, and return the response.
 
     Raises:
         ServiceAbsent: The addressee lacks the service.
@@ -64,7 +64,7 @@ async def request_through(
     try:
         response = await calls.request(relay, SERVICE, request, seconds)
     except ServiceAbsent:
-        # that says nothing of the addressee, whose locks the grantor would drop
+        # only the relay lacks the service; ServiceAbsent would make the grantor drop the addressee's locks
         raise NotExecuted(f"{relay} relays no calls") from None
     if response == _ABSENT:
         raise ServiceAbsent(f"{to} does not offer {service!r}")
@@ -84,7 +84,7 @@ def _decode(request: bytes) -> tuple[str, str, float, bytes]:
     header, _, payload = request.partition(b"\n")
     with suppress(ValueError, RecursionError):
         match json.loads(header):
-            # the addressee takes the relay for the sender, which only blocks of locks do not care about
+            # the addressee sees the relay as the sender, which only the services of locks tolerate
             case [str(address), str(service), float(seconds)] if service.startswith(LOCKS_PREFIX):
                 if 0 < seconds <= LONGEST and len(service.encode()) <= NAME_LIMIT:
                     return address, service, seconds, payload

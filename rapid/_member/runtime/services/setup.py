@@ -1,4 +1,4 @@
-"""How a member was told to find its cluster. Adapters derive senders from that, and look for workers."""
+"""A member's arguments for finding its cluster. Adapters use them to create senders, and to find workers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ __all__ = ["DirectoryReader", "Setup"]
 
 
 class DirectoryReader(Protocol):
-    """Sees the members that have registered in a directory, and registers nothing."""
+    """Lists the members that have registered in a seed directory, without registering this process."""
 
     async def __call__(self) -> Iterable[str | Endpoint]:
         """Return the members that are running. Raises OSError."""
@@ -30,7 +30,7 @@ class DirectoryReader(Protocol):
         """Return whether a voter of this view runs."""
 
     def close(self) -> None:
-        """Release the directory."""
+        """Close the files that this reader has opened."""
 
 
 class Setup:
@@ -58,17 +58,18 @@ class Setup:
         return Registration(self.directory, self.cluster_name)
 
     def claim_directory(self) -> Claim:
-        """Return a claim on :attr:`directory`, which the caller must close."""
+        """Return a ``Claim``, with which this process can publish fields in :attr:`directory`. Close it."""
         from rapid._member.runtime.directory import Claim
 
         assert self.directory is not None, "the caller has looked"
         return Claim(self.directory, self.cluster_name)
 
     def sender_options(self, has_joined: Callable[[], bool] | None = None) -> dict[str, Any]:
-        """Return the arguments of a member that reaches the cluster of this one, and takes no part in it.
+        """Return the ``Cluster`` arguments for a sender: a non-voter in the same cluster that does no work.
 
-        It gets no state, metadata or health check: a role would give it keys, and its checks could evict
-        workers. With ``has_joined`` it is no seed in a directory, and reads that only until it has joined.
+        The sender gets no state, metadata or health check: a role would give it keys, and its checks could
+        evict workers. With ``has_joined`` it is no seed in a directory, and reads the directory only until it
+        has joined.
         """
         options, seeds = self._options, self._options.seeds
         if has_joined is not None and isinstance(seeds, Directory):
@@ -85,7 +86,11 @@ class Setup:
 
 @dataclass(frozen=True, kw_only=True)
 class _SenderDirectory(Directory):
-    """Gives seeds only for the join: news of a sender's old cluster would stop the work of the next one."""
+    """A seed directory that a sender reads only until it has joined.
+
+    If the sender contacted a later cluster, that one would see the sender's old cluster as a rival, and stop
+    its exclusive work.
+    """
 
     has_joined: Callable[[], bool]
 

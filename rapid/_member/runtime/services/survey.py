@@ -24,52 +24,52 @@ Answer = TypeVar("Answer")
 
 SERVICE = "survey"
 AT_ONCE = 32
-"""Members that are asked at the same time."""
+"""The most members that are asked at the same time."""
 LOCKS_PREFIX = "rapid.locks:"
-"""The beginning of the name under which a block of locks offers its grantor."""
+"""The prefix of the singleton's name by which a ``rapid.locks`` context elects its grantor."""
 
 
 class LockBlock(ABC):
-    """A block of locks, as its member's status sees it."""
+    """The interface of a ``rapid.locks`` context to its member's status reports."""
 
     @property
     @abstractmethod
     def name(self) -> str:
-        """The name that the application gave."""
+        """The name that the application gave to the context."""
 
     @property
     @abstractmethod
     def polled_at(self) -> float:
-        """When a grantor last reached it."""
+        """When a grantor last contacted this context."""
 
     @abstractmethod
     def list_locks(self) -> list[LockStatus]:
-        """Return what this member holds and awaits."""
+        """Return the locks that this context holds or waits for."""
 
     @abstractmethod
     def list_unheard(self) -> list[Endpoint]:
-        """Return the members whose locks this one had yet to learn when it last was the grantor."""
+        """Return the members that had not reported their locks when this member was last the grantor."""
 
 
 def lock_blocks(work: Iterable[object]) -> list[LockBlock]:
-    """Return the blocks of locks among a member's work."""
+    """Return the ``rapid.locks`` contexts among a member's work."""
     return [one for one in work if isinstance(one, LockBlock)]
 
 
 def has_locks(view: View) -> bool:
-    """Return whether a view shows any member in a block of locks."""
+    """Return whether any member of this view has entered a ``rapid.locks`` context."""
     distinct = {id(offers): offers for offers in view.offers.values()}  # equal offers are mostly one object
     return any(offer.name.startswith(LOCKS_PREFIX) for offers in distinct.values() for offer in offers)
 
 
 def find_grantor(view: View, block: str) -> Endpoint | None:
-    """Return the member that grants the locks of a block in this view."""
+    """Return the member that grants the locks of the context named ``block`` in this view, or None."""
     grantor = view.offering("singleton", LOCKS_PREFIX + block).leader(name=LOCKS_PREFIX + block)
     return None if grantor is None else grantor.endpoint
 
 
 def serve_survey(calls: Calls, statuses: Callable[[], list[WorkStatus]]) -> None:
-    """Answer surveys on the running loop. On the library's loop, a hung application is reported too."""
+    """Answer :func:`survey` on the running loop. The library's loop answers even if the application hangs."""
     import json  # every member loads this module, and few take part in surveys
 
     async def answer(sender: Endpoint, payload: bytes) -> bytes:
@@ -79,7 +79,7 @@ def serve_survey(calls: Calls, statuses: Callable[[], list[WorkStatus]]) -> None
 
 
 def serve_lock_survey(calls: Calls, block: LockBlock) -> Callable[[], None]:
-    """List a block's locks for surveys, on the running loop. Return a function that stops that."""
+    """Answer :func:`survey_locks` for one context, on the running loop. Return a function that stops this."""
     import json
 
     async def answer(sender: Endpoint, payload: bytes) -> bytes:
@@ -92,7 +92,7 @@ def serve_lock_survey(calls: Calls, block: LockBlock) -> Callable[[], None]:
 async def survey(
     calls: Calls, members: Iterable[Endpoint], seconds: float
 ) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
-    """Return the blocks of each member; None for a member that gives no valid answer in time."""
+    """Return the status of each member's contexts; None for a member without a valid answer in time."""
 
     async def ask(at: Endpoint, deadline: float) -> tuple[WorkStatus, ...]:
         return await _request_rows(calls, at, SERVICE, deadline, _read_status)
@@ -103,9 +103,10 @@ async def survey(
 async def survey_locks(
     calls: Calls, count: Callable[[str], None], view: View, seconds: float
 ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
-    """Return the locks of each member that is in a block of locks; None without a valid answer in time.
+    """Return the locks of each member that uses ``rapid.locks``; None without a valid answer in time.
 
-    The members are asked, and not the grantor: they have the record, also while no grantor is ready.
+    The members are asked instead of the grantor, because they know their locks even while no grantor is
+    ready.
     """
 
     async def ask(at: Endpoint, deadline: float) -> tuple[LockStatus, ...]:
