@@ -1,1 +1,2 @@
-"""The ticks of schedules and their agreed records, which a member lists and resets without running any."""
+"""The ticks of schedules and their agreed records. Any member can list and reset them without running a
+job."""

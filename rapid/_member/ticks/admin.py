@@ -26,7 +26,7 @@ _UNREADABLE = (ValueError, TypeError, AttributeError, OverflowError)
 
 
 async def list_schedules(services: Services, seconds: float) -> tuple[ScheduleStatus, ...]:
-    """Return the status of each record, with the answers that the members give in time."""
+    """Return the status of each schedule, from its record and from the members that answer in time."""
     view = services.require_view()
     offered = [
         (endpoint, offer.name)
@@ -45,7 +45,7 @@ async def list_schedules(services: Services, seconds: float) -> tuple[ScheduleSt
 
 
 async def reset_schedule(services: Services, name: str) -> None:
-    """Replace a record by one without a past, from which the schedule continues with its next tick."""
+    """Replace a schedule's record by one without history, so that it continues with its next tick."""
 
     def create(value: Value) -> bytes:
         now = _read_clock(services)
@@ -62,7 +62,7 @@ async def reset_schedule(services: Services, name: str) -> None:
 
 
 async def delete_schedule(services: Services, name: str) -> None:
-    """Remove a record, which frees its place."""
+    """Delete a schedule's record, which makes room for another agreed value."""
     await _replace(services, name, lambda value: None)
     log.report(INFO, "a schedule was deleted", schedule=name)
 
@@ -75,7 +75,7 @@ async def _replace(services: Services, name: str, create: Callable[[Value], byte
         close = get_close_matches(name[:200].removeprefix(PREFIX), known, 1)
         advice = f"did you mean {close[0]!r}?" if close else "list them with 'rapid schedules'"
         raise SettingsError("name", f"the cluster has no schedule {name!r:.120}; {advice}")
-    # a tick may come first
+    # retry, because a tick may change the record first
     while value is not None and await services.compare_and_set(value.name, value, create(value)) is None:
         value = services.require_view().agreed_values.get(value.name)
 

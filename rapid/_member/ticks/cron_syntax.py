@@ -24,7 +24,7 @@ _FIELD = r"[\d*?,/#lw-]+|(?:[\d*,/#-]|sun|mon|tue|wed|thu|fri|sat)+"
 
 
 def read_cron(text: str) -> tuple[str, str | None]:
-    """Return the five fields of an expression in one spelling, and the time zone that it names, if any."""
+    """Return the five fields of a cron expression in normal form, and the time zone that it names, if any."""
     if not isinstance(text, str):
         raise SettingsError("cron", f"expected a str such as '*/5 * * * *', got {text!r}")
     if len(text) > LENGTH_LIMIT:
@@ -81,7 +81,7 @@ def find_long_step(text: str) -> str | None:
 
 
 def _number(field: str, names: list[str], first: int) -> str:
-    """Replace the names in a field, whole or cut to three letters or more, by their numbers."""
+    """Replace the day or month names in a cron field, whole or cut to three or more letters, by numbers."""
 
     def replace(word: re.Match[str]) -> str:
         found = [number for number, name in enumerate(names, first) if name.startswith(word[0])]

@@ -1,4 +1,4 @@
-"""What members ask each other about their schedules: the time, and which job each of them has."""
+"""Lets members ask each other for their wall-clock time, and for the job that each has for a schedule."""
 
 from __future__ import annotations
 
@@ -23,23 +23,24 @@ if TYPE_CHECKING:
 
 SERVICE = "schedules"
 CLOCK_TOLERANCE = 5 * SECOND
-"""By how much a clock may differ from a record or from other clocks before it counts as wrong."""
+"""The microseconds by which a clock may differ from a record or from other clocks before it counts as
+wrong."""
 CLOCK_PEERS = 4
-"""How many members an owner asks for the time."""
+"""How many members a schedule's owner asks for the time."""
 CLOCK_INTERVAL = 30.0
-"""Seconds after which it asks again."""
+"""Seconds after which the owner asks its peers for the time again."""
 
 
 class Entered(NamedTuple):
-    """A schedule on one member."""
+    """The state of a schedule on one member that has entered its context."""
 
     job: str
     rule: str
     is_candidate: bool
-    """Whether the member may own it: it is eligible, and has not left the name to another job."""
+    """Whether the member may own the schedule: it is eligible, and has not yielded to a different job."""
     owns: bool
     running: int | None
-    """The tick whose job runs."""
+    """The tick whose job is running on the member, or None."""
     hung: bool
 
 
@@ -49,7 +50,7 @@ class Answer(NamedTuple):
 
 
 def serve(calls: Calls, answer: Callable[[list[str] | None], Answer]) -> None:
-    """Answer for the named schedules, or for all. On the library's loop, a blocked application does too."""
+    """Answer :func:`ask` on the running loop. ``answer`` gets the names of the schedules, or None for all."""
 
     async def handle(sender: Endpoint, payload: bytes) -> bytes:
         now, found = answer(json.loads(payload)["names"])
@@ -61,7 +62,7 @@ def serve(calls: Calls, answer: Callable[[list[str] | None], Answer]) -> None:
 async def ask(
     calls: Calls, members: Iterable[Endpoint], names: list[str] | None, seconds: float
 ) -> dict[Endpoint, Answer]:
-    """Return the answers that arrive in time. Members of 0.2.0 give none."""
+    """Ask members for their time and their schedules, and return the timely answers. 0.2.0 gives none."""
     found: dict[Endpoint, Answer] = {}
     waiting, deadline = list(members), clock() + seconds
     request = json.dumps({"names": names}).encode()
@@ -88,11 +89,12 @@ class CheckedClock:
         """The microseconds by which this member's clock is corrected."""
         self._checked_at = -inf
         self._origin = 0.0
-        """The wall clock's lead over the monotonic one at the last check. It changes when a clock is set."""
+        """The wall clock's offset from the monotonic clock at the last check. Setting the clock changes
+        it."""
         self._is_checking = False
 
     async def read(self, calls: Calls, find_peers: Callable[[], Sequence[Endpoint]], seconds: float) -> int:
-        """Return the time, after asking the peers if that is due."""
+        """Return the corrected time in microseconds, after comparing clocks with the peers if that is due."""
         while True:
             now, at = self._read(), clock()
             origin = now - at * SECOND

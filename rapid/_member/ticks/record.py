@@ -1,4 +1,4 @@
-"""The agreed record of a schedule, and the pure steps from one record to the next."""
+"""The agreed value that records which ticks of a schedule have started, and pure functions that update it."""
 
 from __future__ import annotations
 
@@ -13,17 +13,18 @@ from rapid.views.view import View
 PREFIX = "schedule/"
 """Precedes a schedule's name in the names of its record and of its singleton."""
 VERSION = 2
-"""Version 1, of release 0.2.0, has the first three fields. That release ignores and drops the others."""
+"""The version of the record's format. Version 1, of release 0.2.0, has the first three fields. That release
+ignores and drops the others."""
 SPANS = 4
-"""How many spans a record keeps. Beyond that the closest ones are joined."""
+"""The most time spans in a record. Beyond that, the two closest spans are merged."""
 UNKNOWN_SPAN = 3600 * SECOND
-"""How long before the last tick of a record of version 1 others are taken to have started, at least."""
+"""A record of version 1 has no spans, so all ticks within this time before its last one count as started."""
 
 Span = tuple[int, int]
 
 
 class Progress(NamedTuple):
-    """The record of a schedule. Instants are microseconds since the Unix epoch."""
+    """The agreed record of how far a schedule has run. Instants are microseconds since the Unix epoch."""
 
     tick: int
     """Every tick up to this instant was claimed or missed."""
@@ -37,11 +38,12 @@ class Progress(NamedTuple):
     era: str = ""
     """The cluster and its era at the time of the write; see :func:`find_era`."""
     since: int = 0
-    """From when on this record accounts for every tick."""
+    """The instant from which this record accounts for every tick."""
     passed: int = 0
     """The ticks up to this instant were missed while the job of ``tick`` ran."""
     spans: tuple[Span, ...] = ()
-    """The times, with both ends, whose ticks may have started. They stay closed when ``tick`` moves back."""
+    """The inclusive time spans whose ticks may have started. Such a span is *closed*: its ticks never start
+    again, even if ``tick`` moves back."""
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict(), separators=(",", ":")).encode()
@@ -60,11 +62,11 @@ class Progress(NamedTuple):
         return max(self.tick, self.passed)
 
     def move_to(self, instant: int) -> Progress:
-        """Return the record without a claim, at another position."""
+        """Return a copy of the record whose next tick falls after ``instant``, with no tick claimed."""
         return self._replace(tick=instant, claim="", unfinished=False, passed=0)
 
     def close(self, *spans: Span) -> Progress:
-        """Return the record with these spans closed too."""
+        """Return a copy of the record in which the ticks of these time spans count as started too."""
         joined: list[Span] = []
         for first, last in sorted((*self.spans, *spans)):
             if joined and first <= joined[-1][1] + 1:
@@ -77,7 +79,7 @@ class Progress(NamedTuple):
         return self._replace(spans=tuple(joined))
 
     def start(self, ticks: Ticks, tick: int, claim: str, *, unfinished: bool) -> Progress:
-        """Return the record that claims a tick."""
+        """Return a copy of the record in which ``claim`` has claimed this tick as started."""
         before = max((last for _, last in self.spans if last < tick), default=None)
         first = before if before is not None and ticks.find_next(before) >= tick else tick
         return self.move_to(tick).close((first, tick))._replace(claim=claim, unfinished=unfinished)
@@ -101,7 +103,7 @@ class Progress(NamedTuple):
 
 
 class Missed(NamedTuple):
-    """Ticks that a write gives up."""
+    """Ticks that a schedule skips: their number, the first of them, and the reason."""
 
     number: int
     first: int
@@ -116,8 +118,9 @@ def find_missed(record: Progress, ticks: Ticks | None, until: int, reason: str) 
 
 
 def find_era(view: View) -> str:
-    """Return a text that changes whenever another cluster may have run ticks
-    (docs/internals/ownership.md).
+    """Return the cluster id and the era as one text, which changes if another cluster may have run ticks.
+
+    See "Ticks" in docs/internals/ownership.md.
     """
     era = view.agreed_values.get(ERA)
     return f"{view.cluster_id}/{0 if era is None else era.revision}"
@@ -136,13 +139,13 @@ def may_be_outdated(record: Progress, view: View) -> bool:
 def adopt(
     record: Progress, view: View, ticks: Ticks, job: str, owned_since: int
 ) -> tuple[Progress, list[Missed]]:
-    """Return the record as its present owner continues it, and the ticks that it must not catch up on."""
+    """Update a record for the schedule's new owner, and return it with the ticks that must be skipped."""
     missed: list[Missed] = []
     rule = record.rule
     if record.version < VERSION:
         past = (0, min(record.tick, owned_since))
         record = record.close(past, (record.tick - UNKNOWN_SPAN, record.tick))
-    if not rule:  # a claimed tick that this rule does not have tells of another one
+    if not rule:  # if the claimed tick does not fit this rule, the record had another rule
         rule = "unknown" if record.claim and ticks.find_next(record.tick - 1) != record.tick else ticks.rule
     if record.position < owned_since:
         earlier = ticks if rule == ticks.rule else read_rule(rule)
@@ -157,7 +160,7 @@ def adopt(
 
 
 def merge(record: Progress | None, former: Progress, ticks: Ticks) -> tuple[Progress, list[Missed]]:
-    """Add the record that a member knew in its former cluster to that of its present one."""
+    """Merge a schedule's record from a former cluster into the current one; also return the missed ticks."""
     if record is None:
         return former._replace(era=former.era or "former"), []
     missed: list[Missed] = []

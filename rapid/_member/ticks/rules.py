@@ -22,7 +22,7 @@ COUNT_LIMIT = 10_000
 
 class Ticks(Protocol):
     rule: str
-    """The rule as records store it. Different spellings of it give the same text."""
+    """The period or cron expression as records store it. Equivalent spellings give the same text."""
 
     def find_next(self, after: int) -> int:
         """Return the first tick after this instant."""
@@ -34,7 +34,7 @@ class Ticks(Protocol):
 
 
 class PeriodicTicks:
-    """The multiples of a period."""
+    """Ticks at the multiples of a period, counted from the Unix epoch."""
 
     def __init__(self, seconds: float) -> None:
         self._period = round(seconds * SECOND)
@@ -61,7 +61,8 @@ class CronTicks:
         self._zone = regularize(zone)
         self._search = cronsim.CronSim
         self._found = (0, 0)
-        """The last search and its result. An owner asks for the same tick every second."""
+        """The last argument and result of ``find_next``, since an owner asks for the same tick every
+        second."""
         self.rule = f"{self._expression} {describe_zone(zone)}"
         try:
             self.find_next(wall_clock_ns() // 1000)

@@ -52,7 +52,7 @@ def describe_zone(zone: tzinfo) -> str:
 
 
 def localize(instant: datetime, zone: tzinfo) -> datetime:
-    """Return an instant of UTC in a zone, or with the zone's offset if the zone cannot express it."""
+    """Convert a UTC time to a zone, or to the zone's fixed offset if the zone cannot express that time."""
     with suppress(ValueError):
         local = instant.astimezone(zone)
         if local.astimezone(UTC) == instant:
@@ -61,12 +61,12 @@ def localize(instant: datetime, zone: tzinfo) -> datetime:
 
 
 def regularize(zone: tzinfo) -> tzinfo:
-    """Return the zone in a form that is right for any local time, as date arithmetic needs."""
+    """Return the zone, wrapped if necessary so that it gives the right offset for any local time."""
     return zone if isinstance(zone, ZoneInfo | timezone) else _RegularZone(zone)
 
 
 class _RegularZone(tzinfo):
-    """Follows PEP 495, and asks another zone only to convert from UTC, which every library gets right.
+    """Wraps a time zone so that it follows PEP 495, using only its conversion from UTC, which is reliable.
 
     An instance of pytz has one fixed offset, and older classes ignore ``fold``.
     """

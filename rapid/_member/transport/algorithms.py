@@ -1,7 +1,7 @@
 """Finds keys, signatures and extensions in a chain that OpenSSL accepts and BoringSSL does not.
 
-These rules refuse nothing. They spare an ordinary chain the handshake of :mod:`.trial`, and name the cause
-when that handshake fails, which gRPC does not.
+These rules reject no certificate. They let an ordinary chain skip the handshake of :mod:`.trial`. When that
+handshake fails, they name the cause, which gRPC does not.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from itertools import pairwise
 from rapid._member.transport.der import Certificate, children, read_certificate, split
 
 Doubt = tuple[str, str]
-"""The field of :class:`rapid.TLS` to blame, and the problem."""
+"""A reason why gRPC may reject a chain: the field of :class:`rapid.TLS` to blame, and the problem."""
 
 # Algorithms are identified by the contents of their DER-encoded AlgorithmIdentifier, in hex.
 _RSA = "06092a864886f70d0101"
@@ -51,9 +51,9 @@ _PSS_SALTS = {_SHA2 + "01": 32, _SHA2 + "02": 48, _SHA2 + "03": 64}
 _KEY_USAGE, _ALTERNATIVE_NAMES, _NAME_CONSTRAINTS = "551d0f", "551d11", "551d1e"
 _NEVER_CRITICAL = {"551d1f": "CRL distribution points", "2b0601050507300105": "OCSP no check"}
 _IP_ADDRESS = 0x87
-"""The tag of an address among names."""
+"""The DER tag of an IP address among a certificate's names."""
 _DIGITAL_SIGNATURE = b"\x80"
-"""The first bit of a key usage."""
+"""The bit for digitalSignature in a certificate's key usage."""
 
 
 def list_doubts(chain: Sequence[bytes], trusted: Container[bytes]) -> Iterator[Doubt]:

@@ -1,4 +1,4 @@
-"""Addresses at which a process answers under another name: host names, NATs and load balancers.
+"""Tracks addresses at which a process answers under another endpoint: host names, NATs and load balancers.
 
 A balancer chooses a process for each connection. A member that kept its connection to such a seed would only
 ever meet that process, which may be itself. So it connects anew for each question, and less often once the
@@ -16,8 +16,8 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import JoinReply, JoinStatus, Message, ProbeAck
 
 CONVINCING = 20
-"""Connections in a row to one process, after which an address counts as that process's own. A random choice
-between two gives such a row once in a million times."""
+"""The number of consecutive connections to one process after which an address counts as that process's own. A
+random choice between two processes gives such a run once in a million times."""
 REMEMBERED = 256
 BALANCED = "an address leads to several processes"
 
@@ -32,18 +32,18 @@ class _Alias:
 
 
 class Aliases:
-    """Decides when a stream to such an address has served its purpose; at the latest after ``lifetime``."""
+    """Decides when to reconnect to an address that may be a load balancer: at least once in ``lifetime``."""
 
     def __init__(self, lifetime: float, stats: Counter[str]) -> None:
         self._lifetime, self._stats = lifetime, stats
         self._aliases = BoundedDict[Endpoint, _Alias](REMEMBERED)
 
     def find_responder(self, address: Endpoint) -> Endpoint:
-        """Return the endpoint under which this address has last answered, by default itself."""
+        """Return the endpoint of the process that last answered at this address, or else the address."""
         return alias.responder if (alias := self._aliases.get(address)) else address
 
     def on_answer(self, address: Endpoint, answer: Message, now: float) -> bool:
-        """Handle an answer from another address than the dialled one; return whether to dial again."""
+        """Record an answer whose sender differs from the dialled address, and return whether to reconnect."""
         alias = self._aliases[address] = self._aliases.get(address) or _Alias(answer.sender)
         if answer.sender != alias.responder:
             # one change may be a name that has moved, but a name does not move back
@@ -61,7 +61,7 @@ class Aliases:
 
 
 def _is_final(answer: Message) -> bool:
-    """Return whether nothing more follows. A seed that has taken a joiner on may send it further replies."""
+    """Return whether an answer is the last for its request. A seed may send a joiner further replies."""
     if isinstance(answer, JoinReply):
         return answer.status is not JoinStatus.WAITING and not answer.crowd
     return isinstance(answer, ProbeAck)

@@ -1,4 +1,4 @@
-"""Chooses among authorities of one name, which a renewal leaves in a bundle.
+"""Chooses among the certificate authorities with the same name that a renewal leaves in a bundle.
 
 OpenSSL prefers the copy that is valid now. gRPC tries only one, the first or the last depending on its
 release, so it must never see the others.
@@ -32,7 +32,7 @@ class Bundle:
             self._by_name[authority.subject].append(authority)
 
     def drop_outdated(self, pem: bytes) -> bytes:
-        """Return a file without the authorities that are not valid now, but have a namesake that is."""
+        """Return the PEM data without the authorities that are invalid now but have a valid namesake."""
         for text, authority in self._authorities.items():
             has_successor = any(map(self._is_current, self._by_name[authority.subject]))
             if has_successor and not self._is_current(authority) and authority != self._member:
@@ -52,12 +52,12 @@ class Bundle:
 
     @property
     def blames_authority(self) -> bool:
-        """Whether a wrong date in the chain must be an authority's."""
+        """Whether the member's own certificate is valid now, so that a date error must be an authority's."""
         return self._member is not None and self._is_current(self._member)
 
     @property
     def is_ambiguous(self) -> bool:
-        """Whether two trusted authorities differ only by their keys, for all that gRPC compares."""
+        """Whether two trusted authorities have one name and different keys, which gRPC cannot tell apart."""
         return any(
             one.subject == other.subject
             and one.key != other.key

@@ -22,9 +22,10 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import Probe
 
 RUNS_METHOD = "/rapid.v1.Membership/Runs"
-"""No member implements it."""
+"""The gRPC method that is called to test whether a peer's process runs. No member implements it."""
 SERVER_DEADLINE = (("grpc-timeout", "1m"),)
-"""One millisecond. The client's library does not read this header, and so keeps waiting for the server."""
+"""Metadata that gives a call a deadline of one millisecond on the server only. The client's library does not
+read this header, and so keeps waiting for the server."""
 PEERS_LIMIT = 1024
 PROBES_KEPT = 4
 BUSY_AFTER = 2
@@ -32,21 +33,21 @@ BUSY_AFTER = 2
 
 
 class _Silence:
-    """A peer has not answered its probes since ``began``."""
+    """The state of a peer that has not answered its probes since ``began``."""
 
     def __init__(self, began: float, granted: float) -> None:
         self.began, self.allowance = began, granted
         self.probes = deque[Probe](maxlen=PROBES_KEPT)
         self.ran_at = began
-        """When its core last answered."""
+        """When the peer's gRPC core last answered."""
         self.is_asking = self.is_reported = self.is_overdue = False
 
 
 class BusyPeers:
-    """Calls ``runs(endpoint, probe)`` for the unanswered probes of a running peer, within its allowance.
+    """Calls ``runs(endpoint, probe)`` for each unanswered probe of a busy peer, up to its ``busy_timeout``.
 
     A peer states its ``busy_timeout`` when it accepts a stream. The larger of that and this member's own
-    applies, so that a member can be asked that became busy before it was connected to.
+    applies, which also covers a peer that became busy before it could accept the stream.
     """
 
     def __init__(self, host: Dialler, clock: Callable[[], float]) -> None:
@@ -55,7 +56,7 @@ class BusyPeers:
         self._silences = BoundedDict[Endpoint, _Silence](PEERS_LIMIT)
 
     def on_probe(self, stream: OutboundStream, probe: Probe) -> None:
-        """Ask the peer's core, if an earlier probe is unanswered."""
+        """Record a probe that is being sent. If an earlier one is unanswered, ask the peer's gRPC core."""
         own = self._host.settings.busy_timeout
         if (silence := self._silences.get(stream.endpoint)) is None:
             if allowance := max(own, _read_allowance(stream.greeting)):
@@ -77,7 +78,7 @@ class BusyPeers:
             )
 
     def forget(self, peer: Endpoint) -> None:
-        """Handle an answer of the peer's interpreter, or the end of its process."""
+        """Stop tracking a peer's silence, because it has answered or its process has ended."""
         if self._silences:
             self._silences.pop(peer, None)
 

@@ -10,7 +10,8 @@ from typing import NamedTuple
 from rapid.overlay.member import Endpoint
 
 MAX_INBOUND = 640
-"""The most streams from peers, with any number of descriptors: gRPC buffers a frame of each."""
+"""The most streams from peers, however many file descriptors there are, because gRPC buffers a frame of
+each."""
 MAX_CONNECTIONS = 2560
 """The most connections from peers. Joiners beyond ``MAX_INBOUND`` wait on theirs for their turn.
 One that is turned away backs off, and may need a view change of its own."""
@@ -44,8 +45,8 @@ class Capacity(NamedTuple):
     outbound: int
     """The most streams to peers. Each has a connection of its own."""
     calls: int
-    """The most streams of calls in each direction. They count towards the limits above, so that the other
-    half always remains for the protocol."""
+    """The most streams of calls in each direction. They count towards ``inbound`` and ``outbound``, and are
+    half of ``inbound``, so that the other half always remains for the protocol."""
 
 
 def capacity(descriptors: int | None = None) -> Capacity:

@@ -28,7 +28,8 @@ _WRONG_DATES = {9: "is not yet valid", 10: "has expired"}
 """OpenSSL's codes for a certificate outside its validity."""
 _WRONG_PURPOSE = 26
 _accepted: set[tuple[Doubt, ...]] = {()}
-"""The doubts that need no further handshake of gRPC, so that a renewal does not stall a member."""
+"""The sets of doubts that gRPC has already been tried with, so that a renewal needs no new trial
+handshake."""
 
 
 class Files(Protocol):
@@ -127,7 +128,7 @@ def _shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> ssl.SSLObjec
 def _try_handshake(
     server: ssl.SSLContext, client: ssl.SSLContext, tls: Files, bundle: Bundle
 ) -> tuple[Findings, tuple[Doubt, ...]]:
-    """Return the names and dates of the certificate, and the doubts about its chain.
+    """Return the names and dates of the certificate, and the reasons why gRPC may reject its chain.
 
     They come from a handshake within this process, which fails if any peer would reject the certificate.
     """

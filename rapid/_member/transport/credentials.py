@@ -21,7 +21,7 @@ REFUSED = "certificates rejected"
 EXPIRING = "a certificate expires soon"
 """The event in the log when a certificate is in the last quarter of its life, and within ``NOTICE``."""
 EXPIRED = "a certificate has expired"
-"""The event in the log when peers refuse new connections for that reason."""
+"""The event in the log when peers refuse new connections because a certificate has expired."""
 
 DAY = 86400.0
 NOTICE = 30 * DAY
@@ -47,7 +47,7 @@ class Credentials:
         self._channel = self._for_channels()
         self._next_warning = 0.0
         self.rejection: str | None = None
-        """Why the files on disk are not in use; None while they are."""
+        """Why the changed files on disk were rejected; None while the files on disk are in use."""
 
     @property
     def doubts(self) -> tuple[str, ...]:
@@ -55,7 +55,7 @@ class Credentials:
         return self._newest.doubts
 
     def require_host(self, host: str) -> None:
-        """Require from now on that the certificate names this host, because peers that connect to it do."""
+        """Require, now and at each reload, that the certificate names this host, which peers will verify."""
         with self._lock:
             self._host = host
             self._check(self._newest)
@@ -127,7 +127,7 @@ class Credentials:
             return _for_server(self._served)
 
     def _reload_if_changed(self) -> None:
-        """Reload the files if they have changed or were not valid, or another of their authorities is due."""
+        """Reload the TLS files if they have changed, or an authority's validity has begun or ended."""
         seen = fingerprint_files(self.tls)
         if seen == self._fingerprints and time.time() < self._newest.stale_at:
             self.rejection = None
@@ -170,14 +170,14 @@ def client_names(context: grpc.aio.ServicerContext[Any, Any]) -> frozenset[Name]
 
 
 def describe_names(names: frozenset[Name]) -> str:
-    """Describe names in a message for people, at most eight of them."""
+    """Return up to eight of a certificate's names as text for an error message."""
     shown = sorted(map(str, names))
     more = f" and {len(shown) - 8} more" if len(shown) > 8 else ""
     return ", ".join(shown[:8]) + more or "no host"
 
 
 def _find_expiring(found: Material, now: float) -> tuple[float, str] | None:
-    """Return the end and the field of the first certificate to expire, if it is time to warn."""
+    """Return the expiry time and the ``TLS`` field of the first certificate that needs a warning, or None."""
     # tools renew when a third of the life is left, so a certificate of one day is no reason to warn at once
     due = [(end, field) for field, start, end in found.validity if end - now < min(NOTICE, (end - start) / 4)]
     return min(due, default=None)

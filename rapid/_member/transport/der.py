@@ -41,12 +41,12 @@ def read_certificate(der: bytes) -> Certificate:
 
 
 def children(der: bytes) -> list[bytes]:
-    """Return the contents of each of the consecutive values."""
+    """Return the contents of each value in a sequence of DER-encoded values."""
     return [content for _, content in split(der)]
 
 
 def split(der: bytes) -> list[tuple[int, bytes]]:
-    """Return the tag and the contents of each of the consecutive values."""
+    """Return the tag and the contents of each value in a sequence of DER-encoded values."""
     values, at = [], 0
     while at < len(der):
         tag, size, at = der[at], der[at + 1], at + 2

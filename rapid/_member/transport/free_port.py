@@ -61,7 +61,7 @@ async def _warn_if_shared(listen: Endpoint, addresses: list[str]) -> None:
 
 
 def explain_failure(error: BaseException) -> str:
-    """Return why a bind has failed. A taken port has the same plain words on each system."""
+    """Return why a bind has failed. A port that is in use gets the same text on every system."""
     if getattr(error, "errno", None) == errno.EADDRINUSE:
         return "Address already in use"
     return str(getattr(error, "strerror", None) or error)
@@ -75,7 +75,7 @@ def is_free(address: Endpoint) -> bool:
 
 
 def _bind_error(family: int, kind: int, protocol: int, _: str, address: Any) -> OSError | None:
-    """Return the error when a socket cannot have this address for itself."""
+    """Try to bind this address exclusively, and return the error, or None on success."""
     # On Windows other sockets may share a port unless it is bound exclusively. Elsewhere none can share an
     # address at which another socket listens, and with SO_REUSEADDR, which gRPC sets as well, connections
     # that linger do not block it.

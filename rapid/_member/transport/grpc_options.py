@@ -28,7 +28,7 @@ interval, and pings in between would double an idle member's traffic."""
 SERVER_KEEPALIVE = 60.0
 """Seconds without data after which a connection from a peer is pinged. A living peer pings earlier."""
 SERVER_PING_TIMEOUT = 10.0
-"""Seconds that the answer to that ping may take."""
+"""Seconds that a peer may take to answer the server's keepalive ping."""
 CALL_FRAME = 1024 * 1024 + 4096
 """The most bytes in a frame of calls: 1 MiB, and room for headers. Each frame costs a dozen wake-ups of
 threads, and reading a larger one would delay the protocol."""

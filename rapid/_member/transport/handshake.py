@@ -35,7 +35,7 @@ _TLS_RECORDS = (b"\x15\x03", b"\x16\x03")
 
 
 def is_tls_mismatch(reason: str) -> bool:
-    """Return whether a reason of this module shows a running process whose secret or TLS differs."""
+    """Return whether the reason for a failed connection shows a running peer whose secret or TLS differs."""
     return reason.startswith((_FAILED, _REJECTED, _ONLY_TLS))
 
 
@@ -119,7 +119,7 @@ def handshake_problem(details: str, *, secure: bool, secret: bool = False) -> st
 
 
 def _explain_unverified(why: str) -> str:
-    """Word gRPC's reason, which may concern any certificate of the chain. Old releases give none."""
+    """Explain why a peer's certificate chain was not verified. ``why`` is gRPC's reason, or empty."""
     invalid = "is not valid under this member's ca"
     if "name constraint" in why and "unsupported" in why:
         return f"gRPC cannot verify the name constraints of its authority, so its chain {invalid}: {why}"

@@ -45,19 +45,19 @@ class Dialler(StreamHost, Protocol):
         """Create a channel to a peer at these addresses, without connecting it yet."""
 
     async def listens(self, addresses: Sequence[str], port: int) -> bool:
-        """Return whether a process is known to listen there; see :func:`tcp_listens`."""
+        """Return whether a process is known to listen on this port at one of the addresses."""
 
     async def explain_handshake(self, details: str, addresses: Sequence[str], port: int) -> str | None:
         """Return why a connection has ended before its stream opened; None if it never connected."""
 
     def stream_opened(self, endpoint: Endpoint) -> None:
-        """Handle that the stream to this peer is open."""
+        """Record that the stream to this peer has opened."""
 
     def stream_failed(self, stream: OutboundStream, refused: bool, reason: str) -> None:
-        """Handle that this stream has closed itself because of an error."""
+        """Record and report that this stream has closed itself because of an error."""
 
     def out_of_descriptors(self) -> None:
-        """Handle that there was no file descriptor left for a socket."""
+        """Record that there was no file descriptor left for a socket."""
 
 
 class OutboundStream(Stream):
@@ -76,10 +76,11 @@ class OutboundStream(Stream):
         self.unanswered, self.asked_at = 0, 0.0
         """The number of probes since the last answer, and when the first of them was sent."""
         self.wary_until = -inf
-        """Until when the failure detector remembers the miss on the stream that this one has replaced."""
+        """Until when one unanswered probe opens a spare stream, since the detector remembers a recent
+        miss."""
         self.largest_message = 0
         self.padded_for: bytes | None = None
-        """The node id of the joiner that has got a large probe on this stream."""
+        """The node id of the joiner that was sent a padded probe on this stream, to test large packets."""
         self.is_spent = False
         """Whether the next message needs a new connection, which may lead to another process."""
         self.greeting: tuple[Any, ...] = ()
@@ -163,9 +164,10 @@ class OutboundStream(Stream):
         self._reading = self._host.spawn(self._read())
 
     async def _await_greeting(self, usual: float, longest: float) -> bool:
-        """Wait for the stream to open. A retry would add load, and lose the queued messages.
+        """Wait until the peer accepts the stream, and return whether it has. Raises TimeoutError.
 
-        The ``usual`` time grows with this member's overload. A peer that has connected gets the ``longest``.
+        The timeout is ``usual``, prolonged by this member's overload, or ``longest`` once the connection is
+        established. A retry would add load, and lose the queued messages.
         """
         began = self._loop.time()
 
@@ -196,7 +198,7 @@ class OutboundStream(Stream):
             await self._fail_as_ended()
 
     async def _fail_as_ended(self) -> None:
-        """Fail with the status with which the stream has ended."""
+        """Close the stream, and report the gRPC status with which it has ended as its failure."""
         if self.closed:
             return
         if self._call is None or not self._call.done():
@@ -268,7 +270,7 @@ def has_connected(channel: Any) -> bool:
 
 
 async def await_greeting(call: Any, seconds: float) -> tuple[Any, ...]:
-    """Return the peer's metadata once it has accepted a stream, or none if that ends. Raises TimeoutError."""
+    """Return the metadata with which the peer accepts a stream; empty if it fails. Raises TimeoutError."""
     async with asyncio.timeout(seconds):
         if SERVER_METADATA[0] in (greeting := tuple(await call.initial_metadata())):
             return greeting
@@ -282,7 +284,7 @@ def _out_of_descriptors(error: OSError | UnicodeError) -> bool:
 
 
 def is_exhaustion(details: str) -> bool:
-    """Return whether this host lacks descriptors, ports or buffers. gRPC gives only the system's text."""
+    """Return whether an error text says that this host has run out of descriptors, ports or buffers."""
     return any(os.strerror(code) in details for code in _EXHAUSTION)
 
 

@@ -19,13 +19,13 @@ them."""
 PEERS_LIMIT = 1024
 """The most peers whose failures are remembered."""
 FORGET_AFTER = 30.0
-"""Seconds after which a failure says nothing about the present. The slowest attempt takes 20."""
+"""Seconds after which a failed connection is forgotten. The slowest attempt to connect takes 20 s."""
 JOINERS_LIMIT = 64
 """The most refused joiners that are remembered. Anyone who reaches the port can ask to join."""
 JOINERS_KEPT = 600.0
 """Seconds for which a refusal is remembered. Platforms restart a failing process within five minutes."""
 LOG_PERIOD, LOG_LINES = 60.0, 10
-"""In each period, so many refused joiners are logged, each once."""
+"""In each ``LOG_PERIOD`` seconds, at most ``LOG_LINES`` refused joiners are logged, each once."""
 _PLAIN = {
     "keepalive": "timed out",
     "ping timeout": "timed out",
@@ -46,7 +46,7 @@ def simplify(reason: str) -> str:
 
 
 class Outage(NamedTuple):
-    """Connections to a peer have failed from ``first`` to ``last``, and none has opened in between."""
+    """A period, from ``first`` to ``last``, in which every connection to one peer has failed."""
 
     first: float
     last: float
@@ -56,7 +56,7 @@ class Outage(NamedTuple):
 
 
 class Outages:
-    """Follows the connections of the protocol and of calls. Only for the library's thread."""
+    """Records the peers to which connections fail. Only for the library's thread."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -90,7 +90,7 @@ class Outages:
         return {peer: one for peer, one in self._prune(self._mismatches).items() if one.last > one.first}
 
     def take_stop(self, peer: Endpoint) -> bool:
-        """Return whether the peer has just announced a planned stop. Each one explains one removal."""
+        """Return whether the peer has recently announced a planned stop, and forget that announcement."""
         at = self._stops.pop(peer, None)
         return at is not None and self._clock() - at < FORGET_AFTER
 
@@ -123,7 +123,7 @@ class Refusal(NamedTuple):
 
 
 class Refusals:
-    """Reads the refusals among the messages that a member sends. Only for the library's thread."""
+    """Records and logs the joiners that this member's outgoing messages refuse. Library's thread only."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock

@@ -22,8 +22,8 @@ CACHED = 5.0
 CACHE_LIMIT = 1024
 """The most names in the cache."""
 LOOKUP_PATIENCE = 3
-"""How long a connection waits for its name, in timeouts for connecting. The C library loses 5 s at each name
-server that is down, and a new attempt would wait for the same lookup."""
+"""How long a connection waits for its host name to resolve, as a multiple of the timeout for connecting. The
+C library loses 5 s at each name server that is down, and a new attempt would wait for the same lookup."""
 THREADS = 32
 """The most names that a resolver looks up at the same time. A lookup may hang for half a minute, and cannot
 be cancelled."""

@@ -24,9 +24,10 @@ if TYPE_CHECKING:
 VARIABLE = "RAPID_SECRET"
 FILE_VARIABLE = "RAPID_SECRET_FILE"
 SERVER_NAME = "rapid.internal"
-"""The name in every derived certificate. Whoever has the secret can issue any name, so none is a proof."""
+"""The name in every derived certificate. Whoever has the secret can issue any name, so names prove
+nothing."""
 SECRETS_LIMIT = 8
-"""Each secret costs a key derivation, and a rotation needs two."""
+"""The most secrets that a member accepts. Each costs a key derivation, and a rotation needs two."""
 FILE_LIMIT = 1 << 16
 ADVICE = "create one with: openssl rand -hex 32"
 
@@ -91,7 +92,7 @@ def read_secrets(field: str, path: str) -> list[bytes]:
 
 
 def _explain_cryptography(error: ImportError) -> str:
-    """Return the package's name, why its import has failed if it is installed, and the remedy."""
+    """Return the part of an error that says why ``cryptography`` cannot be imported, and the remedy."""
     if isinstance(error, ModuleNotFoundError) and (error.name or "").partition(".")[0] == "cryptography":
         return "the package 'cryptography'; pip install 'rapid-membership[tls]'"
     return f"the package 'cryptography', which is installed but cannot be loaded ({error}); reinstall it"
@@ -163,7 +164,7 @@ def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) 
 
 
 def _split(field: str, value: object) -> list[bytes]:
-    """Return the secrets in one value. Code, variables and files share this syntax, so that they agree."""
+    """Return the secrets in one value. Arguments, environment variables and files all use this syntax."""
     if isinstance(value, bytes | bytearray):
         text = bytes(value).removeprefix(codecs.BOM_UTF8)
         if not re.fullmatch(rb"[ -~\t\r\n]*", text):
@@ -203,7 +204,7 @@ def _split_line(line: str) -> list[str]:
 
 
 def _read_password(token: str) -> str | None:
-    """Return a random password whose commas, quotation marks and ``#`` belong to it, or None."""
+    """Return the token as one strong password that may contain commas, quotes or ``#``; else None."""
     parts = [part.strip(_WRAPPING) for part in token.removeprefix("#").split(",")]
     # a list with a weak entry, a secret that is commented out, or a short one in quotation marks
     if (
@@ -221,7 +222,7 @@ def _is_strong(word: str) -> bool:
 
 
 def _is_misread_file(value: object) -> bool:
-    """Return whether these are bytes that would give other secrets as the contents of a file."""
+    """Return whether ``value`` is bytes that give other secrets than a file with the same contents would."""
     if not isinstance(value, bytes | bytearray):
         return False
     try:

@@ -27,7 +27,10 @@ _REFERENCE = (
 
 
 def find_weakness(secret: bytes) -> str | None:
-    """Return why a secret is refused. A stricter rule would stop running clusters: it belongs below."""
+    """Return why a secret is too weak to accept, or None.
+
+    A stricter rule would stop running clusters, so add new rules to :func:`find_doubt`, which only warns.
+    """
     if len(secret) < MIN_LENGTH:
         return f"it is shorter than {MIN_LENGTH} characters"
     # a word counts as one character, and a character that continues a run or a repetition as none
@@ -42,7 +45,7 @@ def find_weakness(secret: bytes) -> str | None:
 
 
 def find_doubt(secret: bytes) -> str | None:
-    """Return what an accepted secret looks like, if not like random characters."""
+    """Return a description of a secret that does not look random, such as "joined words"; else None."""
     text = secret.decode("latin-1")
     if re.match(_REFERENCE, text):
         return "a path or an unresolved reference, and this text itself is used as the secret"

@@ -27,7 +27,7 @@ class Spares:
         """Whether the failure detector keeps a subject that has missed one probe."""
         self._spares: dict[Endpoint, OutboundStream] = {}
         self._replaced: dict[Endpoint, OutboundStream] = {}
-        """These stay open for a while, because one may be alive, and busy with a large message."""
+        """The streams that spares have replaced. They stay open, as one may be sending a large message."""
 
     def on_probe(self, stream: OutboundStream, probe: bytes) -> None:
         """Count a probe on a peer's present stream, and repeat it on a spare if the stream is silent."""
@@ -43,7 +43,7 @@ class Spares:
             spare.put(pad(probe, stream.largest_message))
 
     def on_answer(self, stream: OutboundStream, present: OutboundStream | None) -> bool:
-        """Handle messages on any stream to a peer; return whether it replaces the ``present`` one."""
+        """Record an answer on a stream, and return whether it is a spare that now replaces ``present``."""
         stream.unanswered = 0
         spare = self._spares.pop(stream.endpoint, None) if self._spares else None
         if spare is None:
@@ -60,7 +60,7 @@ class Spares:
         return True
 
     def forget(self, stream: OutboundStream) -> bool:
-        """Forget a failed stream; return whether it was one of these, whose failure nobody needs to know."""
+        """Forget a failed stream. Return True for a spare or replaced one, which needs no report."""
         for streams in (self._spares, self._replaced):
             if streams.get(stream.endpoint) is stream:
                 del streams[stream.endpoint]
@@ -68,7 +68,7 @@ class Spares:
         return False
 
     def close_unused(self, since: float) -> None:
-        """Close the streams that have got no message to send since that time."""
+        """Close the spare and replaced streams on which no message was queued after ``since``."""
         for stream in (*self._spares.values(), *self._replaced.values()):
             if stream.last_put < since:
                 self.forget(stream)

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
 
 RUNS = ", although its process runs: its interpreter is busy, or waits for a disk"
-"""Ends the reason of a silent member that is neither suspended nor cut off."""
+"""The suffix of the reason for a member that does not answer, but is neither suspended nor cut off."""
 RETRY_PAUSE = 0.1
 """Seconds before a member that has too many requests is asked again."""
 
@@ -59,7 +59,7 @@ class Failure(StrEnum):
 
 
 class NoStatus(Exception):
-    """The member has given no status. The message is the reason, for people."""
+    """The error for a member that gave no status. The message is the human-readable reason."""
 
     def __init__(self, failure: Failure, reason: str) -> None:
         super().__init__(reason)
@@ -84,9 +84,10 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
 async def ask_listing(
     transport: Transport, peer: Endpoint, seconds: float, take: Callable[[bytes], bool]
 ) -> None:
-    """Pass the report and then each page to ``take``, until it returns True. Each may take these seconds.
+    """Request a member's report and member list, and pass each frame to ``take`` until it returns True.
 
-    A member up to 0.7.0 sends only the report, with the addresses. Raises :class:`NoStatus`.
+    Each frame may take ``seconds``. A member up to 0.7.0 sends only the report, with the addresses. Raises
+    :class:`NoStatus`.
     """
     await _request(transport, peer, seconds, (WITH_MEMBERS, LISTING), take)
 

@@ -24,7 +24,7 @@ LISTINGS_LIMIT = 4
 ANSWER_LIMIT = 1024 * 1024
 """The most bytes of a frame."""
 RATE, BURST = 10.0, 20.0
-"""A member answers so many requests a second, and so many at once after a pause."""
+"""The status requests that a member answers in each second, and in one burst after a pause."""
 SHARE = 0.05
 """The share of the library's thread that answers may take. Costly ones count as several."""
 REFUSAL_DELAY = 0.25
@@ -52,7 +52,7 @@ class StatusService:
 
     def __init__(self, stats: Counter[str], *, verify_address: bool = False) -> None:
         self.describe: Callable[[bool], bytes] | None = None
-        """Returns the answer; its argument asks for the members. None while no member uses the transport."""
+        """Returns the status report, with the members' addresses if passed True. None without a member."""
         self.list_members: Callable[[], Listing] | None = None
         self._verify_address = verify_address
         self._listings = 0
@@ -111,7 +111,7 @@ class StatusService:
             self._stats["dropped:reply"] += 1
 
     def _charge(self, seconds: float) -> None:
-        """Take further tokens for work that has cost more than one."""
+        """Take extra tokens from the rate limit for an answer whose preparation took ``seconds``."""
         self._tokens -= min(BURST, max(0.0, seconds / SHARE * RATE - 1))
 
     def _take_token(self, now: float, reserve: float = 0.0) -> bool:

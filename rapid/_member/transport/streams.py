@@ -24,7 +24,7 @@ CALLS_METHOD = "/rapid.v1.Calls/Exchange"
 SERVER_METADATA = (("rapid", "1"),)
 """The initial metadata with which a member confirms that a stream to it is open."""
 BUSY_TIMEOUT_KEY = "rapid-busy-timeout"
-"""A further key of that metadata, for a member that has this setting."""
+"""The key in a stream's initial metadata under which a member states its ``busy_timeout``, if it has one."""
 WRITE_TIMEOUT = 10.0
 """Seconds that a peer may leave a frame unread before its stream is closed."""
 STALL_TIMEOUT = 20.0
@@ -39,7 +39,7 @@ LARGE_MESSAGE = 64 * 1024
 """Only messages above this size, in bytes, are checked against ``QUEUE_BYTES_LIMIT``."""
 
 IDENTITY_MISMATCH = "rejected:certificate_identity"
-"""The counter of senders whose name is not in their peer's certificate."""
+"""The name of the counter for messages whose sender is not named in the connection's certificate."""
 ENDED = (grpc.aio.AioRpcError, grpc.aio.UsageError, grpc.aio.InternalError, asyncio.InvalidStateError)
 """The exceptions that gRPC raises when a stream has ended or broken."""
 
@@ -258,7 +258,7 @@ class InboundStream(Stream):
         """Whether a frame was received."""
         self.last_received: float = self._loop.time()
         self.is_dismissed: bool = False
-        """Whether the stream had to give way to another, while its joiner still waits for an answer."""
+        """Whether the stream was closed to make room for another, while its joiner still awaits an answer."""
 
     def end(self, why: str, code: grpc.StatusCode = grpc.StatusCode.RESOURCE_EXHAUSTED) -> None:
         """Make :meth:`run` end the stream. With the default code the peer sees that this process is alive."""

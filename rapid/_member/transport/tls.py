@@ -194,7 +194,7 @@ class SecretTLS(TLS):
     """The fingerprint that the file had before ``material`` was derived."""
 
     def __post_init__(self) -> None:
-        """Check nothing: there are no PEM files."""
+        """Skip the validation of ``TLS``, because there are no PEM files."""
 
     def __repr__(self) -> str:
         return "TLS.from_secret(...)" if self.file is None else f"TLS.from_secret_file({self.file!r})"
@@ -291,7 +291,7 @@ def names_of(dns: Iterable[str], addresses: Iterable[str]) -> frozenset[Name]:
 
 
 def covers(names: frozenset[Name], host: str) -> bool:
-    """Whether one of the names is the host's. As in gRPC, a ``*`` is the first label of three or more."""
+    """Return whether a certificate's names match the host. As in gRPC, ``*`` needs two more labels."""
     name = name_of(host)
     if isinstance(name, str) and name not in names:
         parent = name.partition(".")[2]

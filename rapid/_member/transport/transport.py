@@ -1,4 +1,17 @@
-"""Sends messages between members through gRPC, on one long-lived stream to each peer."""
+"""Sends messages between members through gRPC, on one long-lived stream to each peer.
+
+The node sends without waiting, and any peer may be dead or slow. If sending could block, one such peer would
+delay the probes of all others, and healthy members would be reported.
+
+So :meth:`Transport.send` only appends to the peer's own bounded queue, which a task writes to the stream.
+Delivery is not guaranteed: a full queue drops its oldest messages, and a failed stream drops all of them.
+Each loss is counted, and the protocol recovers from lost messages itself. A failure is reported with whether
+the host *refused* the connection, which reveals a crash sooner than a timeout does.
+
+A connection to every member, kept for ever, would be simpler. But a large cluster or a mass join would then
+use up the process's file descriptors. So the first message opens a stream, idle streams are closed, and
+:mod:`.capacity` limits their number.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +88,7 @@ SKIPPED = "a large message was skipped"
 """The event in the log when the node refuses a large message."""
 
 EVICTED = "closed to make room for another peer"
-"""The details of the status with which a quiet stream ends."""
+"""The details of the gRPC status with which a quiet stream is ended to make room for another."""
 DISMISSED = "closed to make room for another joiner; the request stands"
 """The details of the status with which a seed ends the stream of a waiting joiner. Frozen: joiners compare
 them."""
@@ -171,7 +184,7 @@ class Transport:
         self._outbound: dict[Endpoint, OutboundStream] = {}
         self._inbound: dict[InboundStream, None] = {}
         self._waiting_joiners: dict[Stream, None] = {}
-        """The streams of joiners that this seed has taken on, the oldest first. They give way to new ones."""
+        """The streams of joiners that wait at this seed, oldest first. They are closed first to make room."""
         self._failures: dict[Endpoint, tuple[float, str]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._sweep: asyncio.TimerHandle | None = None
@@ -358,7 +371,7 @@ class Transport:
             await asyncio.wait(self._tasks)
 
     def abandon(self) -> None:
-        """Let nobody wait for this transport, whose event loop runs nothing anymore."""
+        """Mark the transport as closed and fail its calls, because its event loop has stopped for good."""
         self.closed = True
         if self.calls is not None:
             self.calls.abandon()
@@ -387,7 +400,7 @@ class Transport:
         )
 
     async def listens(self, addresses: Sequence[str], port: int) -> bool:
-        """Return whether a process is known to listen there; see :func:`tcp_listens`."""
+        """Return whether a process is known to listen on this port at one of the addresses."""
         return self._virtual is None and await tcp_listens(addresses, port)
 
     async def explain_handshake(self, details: str, addresses: Sequence[str], port: int) -> str | None:
@@ -443,7 +456,7 @@ class Transport:
         self._logged.discard(EXHAUSTED)
 
     def _is_new(self, event: str) -> bool:
-        """Whether an event is new and must be logged. It is logged again only after its cause was over."""
+        """Return whether to log this event, which is logged only once until its cause has ended."""
         if event in self._logged:
             return False
         self._logged.add(event)

@@ -1,4 +1,4 @@
-"""Asks the installed gRPC whether it can use a chain. PyPI's builds have BoringSSL, and others OpenSSL.
+"""Tests whether the installed gRPC accepts a certificate chain. PyPI's builds use BoringSSL, others OpenSSL.
 
 The handshake runs in a child process. The caller may fork later, be patched by gevent, or be one of gRPC's
 own threads, and none of these could start and stop a server of gRPC safely.
@@ -16,7 +16,7 @@ from rapid._base.system.processes import find_python
 from rapid._member.transport.handshake import is_misnamed
 
 TIMEOUT = 20.0
-"""Seconds for the child. gRPC waits longer for its connection, so slowness is not taken for a failure."""
+"""Seconds that the child process may take. gRPC's own timeout is longer, so slowness is not a rejection."""
 
 _PROGRAM = """
 import os, pickle, socket, sys

@@ -90,7 +90,7 @@ class Calls:
         return self.serve_uncopied(service, lambda sender, payload: handler(sender, bytes(payload)))
 
     def serve_uncopied(self, service: str, handler: UncopiedHandler) -> Callable[[], None]:
-        """Like :meth:`serve`, for a handler that copies a part of a large payload itself."""
+        """Serve like :meth:`serve`, but pass a large payload as a memoryview instead of copying it."""
         name, services = _encode_name(service), self._server.services
         added = Service(service, handler, self._library, self._count_dropped)
         if services.setdefault(name, added) is not added:
@@ -135,7 +135,7 @@ class Calls:
         timeout: float | None = None,  # noqa: ASYNC109 - the error says whether the request was sent
         head: bytes = b"",
     ) -> Payload:
-        """Like :meth:`request`, for a caller that copies a part of a large response itself."""
+        """Send a request like :meth:`request`, but return a large response as a memoryview, uncopied."""
         if not isinstance(payload, bytes):
             raise TypeError(f"expected bytes as the payload, not {type(payload).__name__}")
         assert len(head) <= HEAD_LIMIT, "it must fit in the first record"
@@ -165,9 +165,10 @@ class Calls:
         return outcome
 
     def notify(self, to: Endpoint, service: str, payload: bytes) -> None:
-        """Send a request to another member, of 0.3.0 or later, and learn nothing of its fate.
+        """Send a one-way request to another member, of 0.3.0 or later. A loss is not reported.
 
-        It costs half of a call. The caller must bound the number of its notices, by a call now and then.
+        It costs half as much as a call. The caller must limit how many are queued, by making an ordinary call
+        now and then.
         """
         notice = Message(NOTICE, next(self._ids), payload, _encode_name(service), inf)
         self._library.post(self._send_notice, to, notice)

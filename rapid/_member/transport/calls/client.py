@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 CALLER_CALLS_LIMIT = 1024
 """The most calls in flight from this member to one service of one peer."""
 CALLER_BYTES_LIMIT = 128 * 1024 * 1024
-"""The most bytes of those requests."""
+"""The most bytes in the requests that are in flight to one service of one peer."""
 RECONNECT_PAUSE = 0.02
 """Seconds between the end of a link and the next connection to its peer, which prevents a busy loop."""
 
@@ -89,7 +89,7 @@ class Call(Message):
 
 
 class Link:
-    """The calls in flight to one peer. A link that has ended stays so: no call is ever sent twice."""
+    """The calls in flight to one peer. An ended link is never reopened, so no call is sent twice."""
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
@@ -98,7 +98,7 @@ class Link:
         self._loop = transport.loop
         self.last_used = self._loop.time()
         self._budgets: dict[bytes, Budget] = {}
-        """For each service with calls in flight."""
+        """The number and size of the calls in flight, by service."""
         self._lock = Lock()
         """Guards the calls in flight and their budgets, for the local link."""
 
@@ -125,7 +125,7 @@ class Link:
     def end(
         self, reason: str, *, sent: type[CallError] = OutcomeUnknown, unsent: type[CallError] = NotExecuted
     ) -> None:
-        """Fail all calls in flight, each with the error for whether it was sent."""
+        """Fail all calls in flight: with the error ``sent`` if they were sent, and else with ``unsent``."""
         self.ended = True
         self.last_used = self._loop.time()
         with self._lock:
@@ -186,7 +186,7 @@ class RemoteLink(Link):
     def __init__(self, transport: Transport, node_id: bytes, peer: Endpoint, not_before: float) -> None:
         super().__init__(transport)
         self.node_id = node_id
-        """The identity under which this member calls."""
+        """The node id with which this member has identified itself to the peer."""
         self._peer = peer
         self._outbox = Outbox()
         self._is_extended = False

@@ -40,7 +40,7 @@ PAYLOAD_LIMIT = 64 * 1024 * 1024 + 64 * 1024
 NAME_LIMIT = 1024
 """The most bytes in the name of a service."""
 HEAD_LIMIT = 64
-"""The most bytes in the head of a request."""
+"""The most bytes in a request's ``head``, the prefix that is sent before its payload."""
 RECORDS_LIMIT = 1024
 """The most small messages in a frame: reading one must not delay the protocol."""
 WRITE_STEP = 64 * 1024
@@ -52,15 +52,16 @@ REQUEST = 1
 RESPONSE = 2
 PIECE = 3
 REFUSED = 4
-"""The handler did not run. The payload of this kind and of the next two is the reason, in UTF-8."""
+"""The kind of reply for a request whose handler did not run. Its payload is the reason in UTF-8, as for
+``OVERLOADED`` and ``FAILED``."""
 OVERLOADED = 5
-"""The handler did not run because a limit was reached."""
+"""The kind of reply for a request whose handler did not run because a limit was reached."""
 FAILED = 6
-"""The handler may have run, and there will be no response."""
+"""The kind of reply for a request whose handler may have run, but will give no response."""
 CLOSE = 7
 """The receiver's last record. Requests that it has not answered were not executed, and never will be."""
 ABSENT = 8
-"""As ``REFUSED``, because the receiver does not offer the service."""
+"""The kind of reply for a request to a service that the receiver does not offer."""
 NOTICE = 9
 """A request that gets no reply, not even a refusal."""
 
@@ -96,7 +97,7 @@ class Message:
     def take(self) -> bytes | None:
         """Return the payload to the first caller only, and None to all others. Thread-safe.
 
-        The writer and a timeout both take it, which decides whether the message is sent.
+        The writer and the timeout both call this, and whichever is first decides whether the message is sent.
         """
         try:
             return self._unsent.pop()
@@ -117,7 +118,7 @@ class Outbox:
         self._large: deque[Message] = deque()
         self._rest = memoryview(b"")
         self.partial: Message | None = None
-        """The message of which some pieces are in frames, but not the last."""
+        """The large message that is partly packed into frames, or None."""
         self._last: Message | None = None
         self._wakeup: asyncio.Future[None] | None = None
 

@@ -55,7 +55,7 @@ class CallServer:
         self._counting = Lock()
 
     def count(self, what: str) -> None:
-        """Increment a counter that local calls share. Thread-safe."""
+        """Increment a counter under a lock, because local calls update it from other threads."""
         with self._counting:
             self.transport.stats[what] += 1
 
@@ -113,7 +113,7 @@ class CallServer:
         return bool(idle)
 
     async def close(self) -> None:
-        """Tell each caller which of its calls were executed, and wait briefly until it has read that."""
+        """Tell each caller which of its calls may have run, and wait briefly for it to read that."""
         if tasks := [stream.close() for stream in self.streams]:
             await asyncio.wait(tasks, timeout=CLOSE_TIMEOUT)
 
@@ -152,7 +152,7 @@ class CallerStream:
         return not (self._arriving or self._running or self._outbox or self._outbox.partial)
 
     def close(self) -> asyncio.Future[None]:
-        """Start no further call, and say so. The future is done when the stream has ended."""
+        """Accept no more calls, and tell the caller so. The future is done when the stream has ended."""
         if not self.closing:
             self.closing = True
             for call_id in self._running:
@@ -252,7 +252,7 @@ class CallerStream:
         self._outbox.put(reply)
 
     def _translate(self, kind: int) -> int:
-        """Return the kind of reply that this caller understands."""
+        """Return the kind of reply to send: ``REFUSED`` in place of ``ABSENT`` for a caller of 0.2.0."""
         return REFUSED if kind == ABSENT and not self._is_extended else kind
 
 

@@ -28,9 +28,9 @@ from rapid.overlay.member import Endpoint
 RECEIVER_CALLS_LIMIT = 4096
 """The most calls of one service that a member holds, from their arrival until their responses are sent."""
 RECEIVER_BYTES_LIMIT = 256 * 1024 * 1024
-"""The most bytes of those requests and responses."""
+"""The most bytes in the requests and responses that a member holds for one service."""
 RESPONSE_WEIGHT = 0.125
-"""The weight of each response in the size that a service expects of the next ones."""
+"""The weight of each new response in the moving average of a service's response sizes."""
 HANDLERS_PER_TURN = 16
 """Handlers that start in one turn of the application's loop. Timers, lease renewals and responses come
 between the turns, so a backlog of busy handlers does not block them."""
@@ -76,7 +76,7 @@ class _Request(NamedTuple):
     sender: Endpoint
     payload: Payload
     deadline: float
-    """Until when its handler may start."""
+    """The time by which the request's handler must start."""
     reply: Reply
 
 
@@ -106,11 +106,11 @@ class Service:
         self._waiting: deque[_Request] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._expected = 0.0
-        """The usual size of a response."""
+        """The moving average of the response sizes, in bytes."""
         self._produced = 0
         """The bytes of all replies so far; written on the application's loop."""
         self._sent = 0
-        """The bytes of those that have left."""
+        """The bytes of all replies that were sent or discarded."""
 
     def admit(self, size: int) -> bool:
         """Count a request of this many bytes, unless that exceeds a limit. Thread-safe."""
@@ -132,12 +132,12 @@ class Service:
             reply(REFUSED, encode_reason(f"the event loop of service {self.name!r} is closed"))
 
     def exchange(self, request_size: int, reply_size: int) -> None:
-        """Count a reply that waits to be sent in place of its request. Thread-safe."""
+        """Replace a request's size in the budget by that of its queued reply. Thread-safe."""
         with self._lock:
             self.budget.size += reply_size - request_size
 
     def release(self, size: int, reply_size: int) -> None:
-        """End a call that counts ``size`` bytes: its reply has left, or never will. Thread-safe."""
+        """Remove a call of ``size`` bytes from the budget, after its reply. Thread-safe."""
         with self._lock:
             self.budget.release(size)
             self._sent += reply_size
@@ -229,7 +229,7 @@ class Service:
         self._reply(reply, kind, payload)
 
     def _admit_response(self, size: int) -> bool:
-        """Count a response, unless it exceeds the limit because the sizes were a surprise."""
+        """Count a response's bytes, and return True; return False if a large one would exceed the limit."""
         # a bare status, such as that an item is not ready yet, says nothing of the responses to come
         self._expected += (size - self._expected) * (RESPONSE_WEIGHT if self._expected > 1 else 1.0)
         if size > SMALL_PAYLOAD and self._produced - self._sent + size > self.budget.size_limit:
