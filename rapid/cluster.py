@@ -607,7 +607,7 @@ class Cluster(Lifetime):
     def _prepare_wait(
         self, size: int | None, predicate: Callable[[View], bool] | None
     ) -> Callable[[View], bool]:
-        """Check a call of :meth:`wait_for`, and return its test of a view."""
+        """Validate the arguments of :meth:`wait_for`, and return a predicate for matching views."""
         if size is not None:
             require_whole("size", size, 0)
         if predicate is not None:
@@ -771,7 +771,7 @@ async def _ring_changes(changes: Changes, follower: RingFollower[Key]) -> AsyncI
 
 
 def _seed_provider(seeds: Iterable[str | Endpoint] | SeedProvider) -> SeedProvider | None:
-    """Return the provider of the seeds; None without any."""
+    """Return a provider for the ``seeds`` argument, or None if there are no seeds."""
     if callable(seeds):
         require_function("seeds", seeds, 0, "an async function without arguments", may_yield=True)
         return as_async(seeds)

@@ -48,7 +48,8 @@ __all__ = ["SeedProvider", "command", "directory", "dns", "file", "kubernetes", 
 
 _SIZE_LIMIT = 1 << 20
 _QUERY_LIFETIME = 30.0
-"""Seconds that a query for SRV records may take. dnspython's 5 s can end with the first name server's."""
+"""Seconds that a query for SRV records may take. dnspython's default of 5 s can expire before a second name
+server has answered."""
 
 
 def dns(name: str, port: int) -> SeedProvider:

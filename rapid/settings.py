@@ -63,6 +63,12 @@ class Settings:
     ``k``, ``h``, ``l`` and ``message_limit`` must be the same on all members. So must ``lease``, except
     during a rollout. All other settings may differ between members.
 
+    A time that you pass counts as set by you, even if it equals the default. So do all times of settings that
+    you rebuild from JSON; copies, pickles and ``dataclasses.replace`` keep the distinction. It matters for
+    three settings. ``leave_timeout`` and ``exit_timeout`` are strict limits if you set them, and can
+    otherwise be extended, for example while the others need this member's vote. A ``join_timeout`` of 30 s is
+    doubled for a witness other than Kubernetes, unless you set it.
+
     Raises:
         SettingsError: A value is out of range; the error names the field.
     """
@@ -273,8 +279,11 @@ def _change(base: Settings, changes: Mapping[str, Any]) -> Settings:
 
 
 def is_given(settings: Settings, name: str) -> bool:
-    """Return whether the application has chosen this time, even if a preset has the same value."""
-    # by identity: a flag would not survive dataclasses.replace(), and serializers refuse a subclass of float
+    """Return whether the application has set the time ``name``, even if to the value of a preset."""
+    # Compared by identity: a flag would not survive dataclasses.replace(), and serializers refuse a subclass
+    # of float.
+    # Add no more uses: each one makes equal settings behave differently, for example after a trip through
+    # JSON.
     return all(getattr(settings, name) is not getattr(preset, name) for preset in _list_presets())
 
 
@@ -364,7 +373,7 @@ _CHECKS: tuple[tuple[str, Callable[[Settings, Any], bool], str], ...] = (
     ("message_limit", lambda s, n: 65536 <= n <= 1 << 30, "must be between 65536 and 1073741824, got {}"),
     ("queue_limit", lambda s, n: n >= 16, "must be at least 16, got {}"),
 )
-"""What must hold of which settings, in this order, and what is wrong where it does not."""
+"""The checks of the settings, in order: the fields, the condition that each must meet, and the error."""
 
 
 def require_consistent(*, merge: bool, bootstrap_expect: int, cluster_id: object | None) -> None:
