@@ -124,7 +124,7 @@ class _Files:
         self._lines = b""
 
     def close(self) -> None:
-        """Release the lock. Call it when the member can send nothing more."""
+        """Release this process's file lock. Call it only when the member can send no more messages."""
         self._close_entries()
         while self._locks:
             self._locks.pop().close()
@@ -249,7 +249,7 @@ class Registration(_Files):
             file.append(line)
 
     def knows(self, members: Iterable[Member]) -> Iterator[bool]:
-        """Yield for each member whether it has or had a file here."""
+        """Yield for each member whether it is or was registered in this directory."""
         endpoints = None
         for member in members:
             if endpoints is None:

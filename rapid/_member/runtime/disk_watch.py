@@ -1,4 +1,4 @@
-"""Times the writes of the state file. Each one blocks the library's thread, and so all members on it."""
+"""Times the writes of the state file. Each blocks the library's thread, and so all its members."""
 
 from __future__ import annotations
 

@@ -102,7 +102,7 @@ class Driver:
         self._proofs: DirectoryProofs | None = None
         self._uses_lease = False
         self._has_begun = False
-        """Whether :meth:`join` was called. Until then this process is no seed: it would found no cluster."""
+        """Whether :meth:`join` was called. Until then the directory does not list this process as a seed."""
         seeds = options.seeds
         if isinstance(seeds, Directory):
             self._registration = seeds.open(options.cluster_name)

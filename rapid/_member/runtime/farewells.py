@@ -8,19 +8,22 @@ from collections.abc import Callable, Coroutine
 from rapid._base.log import log
 
 FAREWELL_TIMEOUT = 0.5
-"""Seconds that a leave waits for the farewells. They only spare the others a false alarm."""
+"""Seconds that a leave waits for the features' last messages, which only spare the others a false alarm."""
 
 Farewell = Callable[[], Coroutine[object, object, None]]
 
 
 class Farewells:
-    """The farewells of one member. ``call`` runs a function on the library's thread. Thread-safe."""
+    """The async functions that send features' last messages before one member leaves. Thread-safe.
+
+    ``call`` runs a function on the library's thread.
+    """
 
     def __init__(self, call: Callable[[Callable[[], object]], None]) -> None:
         self._call = call
         self._farewells: list[Farewell] = []
         self._tasks: list[asyncio.Task[None]] = []
-        """An event loop has only weak references to its tasks."""
+        """Strong references to the running tasks, because an event loop keeps only weak ones."""
 
     def add(self, farewell: Farewell) -> None:
         self._farewells.append(farewell)

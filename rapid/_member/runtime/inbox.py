@@ -32,7 +32,7 @@ class Inbox:
         self._call_soon = call_soon
         self._waiting: deque[Received] = deque()
         self._room = SLICE
-        """The messages that may still pass before the next turn. At 0 that turn is scheduled."""
+        """How many more messages this turn of the loop may handle. At 0, the next turn is scheduled."""
 
     def put(self, messages: list[Message], token: Hashable) -> None:
         """Handle the messages of one frame, or queue them."""
@@ -63,7 +63,7 @@ class Inbox:
 
 
 def _is_small(message: Message) -> bool:
-    """Return whether a message is of a kind that comes in bursts, and has no metadata or values."""
+    """Return whether a message may be queued: a lease message, or a short gossip batch without metadata."""
     if not isinstance(message, GossipBatch):
         return isinstance(message, LeaseMessage)
     statements = len(message.prepares) + len(message.promises) + len(message.accepts) + len(message.votes)

@@ -20,13 +20,13 @@ class Budget(NamedTuple):
     limit: float = inf
     """When the member stops waiting even if the others need its vote, or its lease has delayed the leave."""
     reserve: float = inf
-    """The time for the leave that the hand-off cannot use up."""
+    """The seconds that the leave gets even if the hand-off has used up all the time."""
     handoff: float = inf
     """When work that has not been handed off is cancelled."""
 
     @classmethod
     def for_exit(cls, settings: Settings, longest_leave: float, lease: float = 0.0) -> Budget:
-        """Return the budget of an urgent exit, which also waits for a ``lease`` to expire."""
+        """Return the budget of an urgent exit, with ``lease`` extra seconds for a lease to expire."""
         timeout = settings.exit_timeout + lease
         reserve = shortest_leave(settings)
         if not is_given(settings, "exit_timeout"):

@@ -63,7 +63,7 @@ class Lifetime:
     _budget = Budget()
     """The time for :meth:`leave`. An exception that ends the context shortens it."""
     _has_own_loop = True
-    """Whether the event loop of :meth:`start` belongs to the application, and outlasts the call."""
+    """Whether :meth:`start` runs on the application's event loop, which outlasts the call."""
 
     def __init__(self, listen: Endpoint, advertise: Endpoint | None, options: Options) -> None:
         self._listen = listen
@@ -83,7 +83,7 @@ class Lifetime:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Leave and close.
+        """Leave the cluster and close the member, at the end of ``async with``.
 
         After an exception or a cancellation this member leaves with the budget of ``settings.exit_timeout``,
         and the exception propagates. A second cancellation ends the hand-off, and shortens the leave to at

@@ -140,7 +140,7 @@ class LoopThread:
             self._loop.close()
 
     def _disown(self) -> None:
-        """Keep the loop in a forked child: closing it would unregister files that the parent waits for."""
+        """Keep a forked child from closing the loop, which would unregister the parent's files."""
         import ctypes
 
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._loop))

@@ -23,7 +23,7 @@ REMEDY = (
 
 
 def is_supervisor() -> bool:
-    """Return whether this process has become a supervisor. Any thread may ask.
+    """Return whether this process has become a development server's supervisor. Any thread may ask.
 
     The import cannot tell, because ``app.run(debug=True)`` comes later. But each reloader takes SIGTERM.
     """

@@ -191,10 +191,10 @@ class Discovery:
         self._resolving: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
         self._resolved_at: dict[Endpoint, float] = {}
         self._late: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
-        """The look-ups that have outlasted their timeout, until their result is used."""
+        """The name look-ups that have timed out, kept so that the next attempt can use their result."""
         self._uses_late_records = isinstance(provider, SrvProvider)
         self._querying: asyncio.Future[Iterable[str | Endpoint]] | None = None
-        """The query for SRV records, until its result is used."""
+        """The running or timed-out query for SRV records, kept until its result is used."""
         self._errors: dict[str, str] = {}
         self._dialling: dict[str, float] = {}
         """When the transport began to resolve each seed's name, if names are left to the transport."""

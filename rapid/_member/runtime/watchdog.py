@@ -71,7 +71,8 @@ WARM_UP = 2.5
 """The time after a member's start for which it is normal that work waits for the witness, as a multiple of
 the witness's ``wait``: one for this member to be listed, and one until its predecessors are dropped."""
 SILENT_CHECKS = 20
-"""Checks after which a silent replica is logged. Behind a service mesh, each replica starts like that."""
+"""The number of checks after which a listed replica that never answers is logged. Behind a service mesh,
+every replica is silent at first."""
 NAMED = 20
 """The most unreachable members in the status."""
 
@@ -91,7 +92,8 @@ class Watchdog:
         self.mismatches: dict[Endpoint, str] = {}
         """The peers whose secret or TLS differs, each with the error."""
         self.planned_stops: BoundedDict[tuple[NodeId, int], None] = BoundedDict(REMOVALS)
-        """The removals after an announced stop, each with its version: a durable voter keeps its node id."""
+        """The node id and view version of each removal that followed an announced stop. The version is needed
+        because a durable voter keeps its node id."""
         self.other_cluster: tuple[float, OtherClusterFound] | None = None
         """When this member last found another cluster, and the event that reported it."""
         self.started_at = self.installed_at = 0.0

@@ -24,14 +24,15 @@ from rapid.settings import Settings
 
 WITNESS = "the witness"
 RETRY_PAUSES = (0.05, 0.1, 0.1)
-"""The pauses before a look-up that has failed at once is repeated, as fractions of the interval."""
+"""The pauses before the retries of a look-up that failed quickly, as fractions of the polling interval."""
 NAMED = 5
 """The most addresses that an error names."""
 LOOKUP_SHARE = 2 / 7
 """The fraction of the witness's ``wait`` that a look-up may take. A later answer would come too late to count
 as part of an unbroken series of answers."""
 SHORTEST_PAUSE = 1.0
-"""Seconds between the look-ups of a process that joins, or whose listing is about to lapse."""
+"""Seconds between the look-ups of a process that is joining, or whose last listing by the witness is about to
+expire."""
 LONGEST_PAUSE = 10.0
 """The most seconds between two look-ups at a :class:`Platform`. Each second of this pause shortens the outage
 of the platform that exclusive work survives."""

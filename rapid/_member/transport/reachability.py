@@ -14,8 +14,8 @@ from rapid.protocol.messages import JoinerUnreachable, JoinReply, JoinStatus, Me
 from rapid.protocol.reasons import get_causes
 
 STOPPED = "it was stopped in good order"
-"""The details of the status with which a durable member ends its peers' streams. Frozen: peers compare
-them."""
+"""The details of the gRPC status with which a durable member ends its streams at a planned stop. Frozen:
+peers compare the text."""
 PEERS_LIMIT = 1024
 """The most peers whose failures are remembered."""
 FORGET_AFTER = 30.0

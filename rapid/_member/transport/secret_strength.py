@@ -16,7 +16,7 @@ _ENGLISH = (
     "ra rd re ri rk rl rm ro rr rs rt ru rv ry sa sc se sh si so sp ss st su sw ta tc te th ti tl to tr ts "
     "tt tu ty ua ub uc ue ul um un up ur us ut va ve vi vo wa we wh wi wo yo"
 )
-"""Nine in ten pairs of letters in English words are among these, and three in ten random pairs."""
+"""Common pairs of letters: they cover nine in ten pairs in English words, and three in ten random pairs."""
 _KEYS = "1234567890 qwertyuiop asdfghjkl zxcvbnm 1qaz 2wsx 3edc 4rfv 5tgb 6yhn 7ujm 1q2w3e4r5t6y7u8i9o0p"
 _REFERENCE = (
     r"(arn|vault|ssm|file|secretref|keyvaultref):|[a-z][a-z0-9+-]+://|@Microsoft\.|ENC\[|<path:"

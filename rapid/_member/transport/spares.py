@@ -30,7 +30,7 @@ class Spares:
         """The streams that spares have replaced. They stay open, as one may be sending a large message."""
 
     def on_probe(self, stream: OutboundStream, probe: bytes) -> None:
-        """Count a probe on a peer's present stream, and repeat it on a spare if the stream is silent."""
+        """Count a probe on a peer's current stream, and repeat it on a spare if that stream is silent."""
         if (spare := self._spares.get(stream.endpoint)) is not None:
             spare.put(probe)
         elif stream.is_open and self._is_silent(stream):

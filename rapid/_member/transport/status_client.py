@@ -67,7 +67,7 @@ class NoStatus(Exception):
 
 
 async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, with_members: bool) -> bytes:
-    """Return a member's answer within these seconds, on the transport's event loop.
+    """Return a member's status report as JSON, within ``seconds``. Call it on the transport's event loop.
 
     Raises :class:`NoStatus`. The transport needs its credentials, but need not listen.
     """

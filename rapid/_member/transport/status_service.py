@@ -26,7 +26,7 @@ ANSWER_LIMIT = 1024 * 1024
 RATE, BURST = 10.0, 20.0
 """The status requests that a member answers in each second, and in one burst after a pause."""
 SHARE = 0.05
-"""The share of the library's thread that answers may take. Costly ones count as several."""
+"""The fraction of the library thread's time that status answers may take. A costly one counts as several."""
 REFUSAL_DELAY = 0.25
 """Seconds before a request beyond the rate is refused. That slows a flood: a connection has two streams."""
 WAITING_LIMIT = 64

@@ -29,9 +29,9 @@ TIMER_SLACK = 0.0001
 SLOWEST_WAKEUP = 5
 """The factor by which a loaded machine may prolong each timed wait. A longer delay is no wait for the GIL."""
 WAKEUPS_OF_START = 50
-"""The wake-ups that the thread's own work may have between two sleeps, while gRPC starts its threads."""
+"""The number of wake-ups between two sleeps that are not blamed on the GIL while gRPC starts its threads."""
 STRAY_WAKEUPS = 5
-"""The wake-ups in one reading that may have other causes, such as a mutex."""
+"""The number of wake-ups in one measurement that may have causes other than the GIL, such as a mutex."""
 WAKEUPS_OF_WRITE = 15
 """The wake-ups that a disk causes during one write of the state file: about three for each fsync."""
 

@@ -21,7 +21,7 @@ still had to wait for the GIL."""
 RECOUNT = 2.0
 """The most seconds between two counts of the waiting threads."""
 LINGER = 0.25
-"""The share of a switch interval for which the thread keeps the GIL without work, if the last wait was a
+"""The fraction of a switch interval for which the thread keeps the GIL without work, if its last wait was a
 stall. gRPC's threads confirm a write, or deliver the next frame, in that time."""
 OVERDUE = 0.02
 """Seconds by which the library's thread must be late before another thread yields the GIL to it."""

@@ -57,7 +57,8 @@ COMMANDS = (
     "kubectl create rolebinding rapid-list-pods-{account} --namespace={namespace} --role=rapid-list-pods "
     "--serviceaccount={home}:{account}"
 )
-"""Creates the same objects as ``ROLE``. It has no line breaks or quotation marks, which a log escapes."""
+"""The kubectl commands that create the objects of ``ROLE``. They have no line breaks or quotation marks,
+which a log would escape."""
 
 # httpx logs each request at INFO, which would add a line to the application's log every second
 _is_looking_up = ContextVar("is_looking_up", default=False)

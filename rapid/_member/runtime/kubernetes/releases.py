@@ -13,11 +13,11 @@ from rapid.protocol.recovery.siblings import Sibling
 
 _TERM = re.compile(r"(?:[^,(]|\([^)]*\))+")
 _EQUALITY = re.compile(r"([\w./-]+)\s*(?:==?\s*([\w.-]*)|\s+in\s*\(\s*([\w.-]*)\s*\))")
-"""A term that allows only one value."""
+"""A pattern for a selector term that allows only one value of a label."""
 _RELEASE_KEY = re.compile(r"(.*[-_./])?(version|revision|hash|chart|commit|sha|build|colou?r|slot|track)")
 _RELEASE_VALUE = re.compile(r"(.*[-_.])?(blue|green|canary)")
 _REPLICATORS = ("ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController", "Job", "CloneSet")
-"""The controllers whose pods all have one role. An operator's resource may own pods of any role."""
+"""The kinds of controller whose pods all have one role. An operator's resource may own pods of any role."""
 
 
 def split_selector(selector: str) -> list[str]:
