@@ -17,7 +17,7 @@ ADMIN = f"{LOOPBACK}:7480"
 
 
 def admin_endpoint(text: str) -> Endpoint:
-    """Parse ``HOST:PORT``, the URL that the agent prints, or a port alone, which is on the loopback address.
+    """Parse an admin address: ``HOST:PORT``, the URL that the agent prints, or a port on loopback.
 
     Raises :class:`EndpointError` for anything else.
     """
@@ -36,7 +36,7 @@ def admin_endpoint(text: str) -> Endpoint:
 
 
 class AdminUrl(NamedTuple):
-    """Where a client finds an admin endpoint. ``prefix`` is the path under which it is mounted, if any."""
+    """The parsed URL of an admin endpoint. ``prefix`` is the path under which it is mounted, if any."""
 
     at: Endpoint
     prefix: str = ""
@@ -63,12 +63,12 @@ def admin_url(text: str) -> AdminUrl:
 
 
 def is_token(text: str) -> bool:
-    """Whether a text can be the secret for commands. It is sent in a header."""
+    """Return whether a text is valid as the admin token, which is sent in an HTTP header."""
     return bool(text) and text.isascii() and text.isprintable()
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a host is a loopback address or ``localhost``. Other names are not resolved."""
+    """Return whether a host is a loopback address or ``localhost``. Other names are not resolved."""
     if host.lower() == "localhost":
         return True
     try:

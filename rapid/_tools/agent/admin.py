@@ -53,11 +53,11 @@ STREAMS = 16
 Exposition = Callable[[], tuple[bytes, str]]
 """Returns the metrics in a text format, and its content type."""
 ReadPlacement = Callable[[], Mapping[str, Any]]
-"""Returns the items of each member. Raises :class:`StateError` when that cannot be read."""
+"""Returns the items placed on each member. Raises :class:`StateError` if the placement is unreadable."""
 AskOthers = Callable[[Endpoint], Awaitable[Mapping[str, Any]]]
 """Returns what other members know about an address: ``observers``, ``refusals`` and ``failures``."""
 RESUME = "retry: 50\nevent: resume\ndata: {}\n\n"
-"""Ends a stream whose client is to connect again at once, with ``Last-Event-ID``."""
+"""The last event of a stream, which tells the client to reconnect immediately with ``Last-Event-ID``."""
 
 
 class AgentControl(Protocol):
@@ -86,9 +86,9 @@ class Admin:
     """Answers queries from the history and events of one member, and carries out commands."""
 
     stream_seconds = inf
-    """The time after which an event stream ends, and has its client resume it."""
+    """Seconds after which the server ends an event stream and tells the client to reconnect."""
     outlives_member = False
-    """Whether the process goes on after its member has left."""
+    """Whether the process keeps running after its member has left."""
 
     def __init__(
         self,
@@ -350,7 +350,7 @@ class Admin:
         return JSONResponse(body, status)
 
     def _describe_view(self, view: View) -> dict[str, Any]:
-        """Describe a view. ``endpoint`` is the address of this member."""
+        """Return a view as a JSON object, with this member's ``endpoint``, state and problems."""
         leader = view.leader()
         return {
             "cluster_id": view.cluster_id,
@@ -388,7 +388,7 @@ class _EventStream(StreamingResponse):
     """A response that counts as an open event stream until it ends."""
 
     def __init__(self, admin: Admin, events: AsyncIterator[str]) -> None:
-        # without the second, nginx holds the events back until its buffer is full
+        # without X-Accel-Buffering, nginx holds the events back until its buffer is full
         headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         super().__init__(events, media_type="text/event-stream", headers=headers)
         self._admin = admin
@@ -408,7 +408,7 @@ def _describe_schedule(status: ScheduleStatus) -> dict[str, Any]:
 
 
 async def _read_text(request: Request, key: str) -> str | None:
-    """Return the text in a body that is an object with only this key; None for any other body."""
+    """Return the string in a request body of the form ``{key: "text"}``; None for any other body."""
     try:
         body = await request.json()
     except (ValueError, RecursionError):
@@ -447,5 +447,5 @@ async def _not_found(request: Request, error: Exception) -> Response:
 
 
 async def _unavailable(request: Request, error: Exception) -> Response:
-    """Answer a query that the member cannot answer yet, or any more."""
+    """Respond with 503 to a query that raised StateError, for example because the member is not running."""
     return _error_response(503, str(error))

@@ -64,7 +64,7 @@ BODY = 64 * 1024
 
 
 class Guarded:
-    """Middleware that rejects requests for foreign hosts, and large bodies."""
+    """Middleware that rejects requests with a disallowed ``Host`` header or a large body."""
 
     def __init__(self, app: ASGIApp, guard: AdminAccess) -> None:
         self._app = app

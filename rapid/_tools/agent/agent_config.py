@@ -55,7 +55,7 @@ class AgentConfig:
     cluster_id: str | None = None
     cluster_name: str = ""
     trim_cluster_name: bool = False
-    """Whether a name from an argument or a variable has lost the spaces at its ends, as in 0.2.0."""
+    """Whether to strip the spaces around a cluster name from an argument or a variable, as 0.2.0 did."""
     state: str | None = None
     rejoin: bool = True
     merge: bool | None = None
@@ -87,7 +87,7 @@ class AgentConfig:
         return Cluster(
             _endpoint("listen", self.listen),
             seeds=self._witness() if self.witness else self._seeds(),
-            # views give it no exclusive work, which an agent would never do
+            # IDLE keeps views from assigning exclusive work to an agent, which would never do it
             metadata={**self._metadata(), **IDLE},
             votes=self.votes,
             settings=self.as_settings(),
@@ -206,7 +206,7 @@ class AgentConfig:
                 raise SettingsError("secret_file", "not allowed with secret; give one of them")
             if self.secret_file:
                 return TLS.from_secret_file(self.secret_file)
-            # an empty one is refused: a failed `$(cat ...)` must not leave the port open
+            # an empty secret is refused: a failed `$(cat ...)` must not leave the port open
             if self.secret is not None:
                 return TLS.from_secret(self.secret)
             return None if self.secret_file is None else TLS.from_secret_file(self.secret_file)

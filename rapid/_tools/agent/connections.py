@@ -11,9 +11,9 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 REQUEST_WITHIN = 5.0
-"""Seconds within which a complete request must arrive, from the connection or the last response."""
+"""Seconds within which a new connection must send a complete request. Later requests get ``IDLE`` more."""
 IDLE = 5
-"""Seconds that a connection may be idle before its next request. A whole number."""
+"""Seconds that a connection may be idle before its next request. An integer."""
 TAKEN_WITHIN = 10.0
 """Seconds within which a client must read some of a response."""
 REFUSAL = (
@@ -32,7 +32,7 @@ class Limited(uvicorn.Config):
 
 
 class Connection(H11Protocol):
-    """One connection. It is dropped when its client is too slow.
+    """One HTTP connection to the admin endpoint. It is dropped when its client is too slow.
 
     When there are too many connections, a new one replaces the one that has waited longest for a request, so
     that idle clients cannot block others. When all connections have a request, the new one is refused.
@@ -49,7 +49,7 @@ class Connection(H11Protocol):
         self._limits = config
         self._ended = False
         self._request_timer: asyncio.TimerHandle | None = None
-        """The timeout for the next request. None while there is a complete one."""
+        """The timeout for the next request. None while a complete request is being answered."""
         self._progress_timer: asyncio.TimerHandle | None = None
         self._paused = False
         self._unsent = 0
@@ -82,7 +82,7 @@ class Connection(H11Protocol):
             self._stop_waiting()
 
     def _is_answering(self) -> bool:
-        """Whether there is a complete request without a complete response."""
+        """Return whether a complete request has arrived and its response is not finished."""
         return self.cycle is not None and not self.cycle.response_complete and not self.cycle.more_body
 
     def connection_lost(self, exc: Exception | None) -> None:

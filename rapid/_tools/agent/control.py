@@ -26,13 +26,13 @@ UPDATE_TIMEOUT = 30.0
 ASKING_TIMEOUT = 1.0
 """Seconds to wait for the status of another member."""
 VOTERS_ASKED = 3
-"""The voters that are asked about a removal."""
+"""The maximum number of voters that are asked why a member was removed."""
 ASKING_PAUSE = 0.25
-"""Seconds between two questions to other members, so that clients cannot use up their rate."""
+"""The minimum seconds between two status queries to other members, which limit the rate of such requests."""
 
 
 class MemberControl:
-    """The operator's access to one member, for one event loop.
+    """Carries out the admin endpoint's queries and commands on one member. Use it on one event loop.
 
     ``counts`` are further counters, which are reported with those of the member.
     """
@@ -68,7 +68,7 @@ class MemberControl:
         await asyncio.shield(self._cluster.leave())
 
     async def update(self, metadata: Mapping[str, str | None], votes: bool | None) -> View:
-        """Set these keys of the metadata, or remove those with None, and change whether the member votes.
+        """Set these metadata keys, remove those whose value is None, and change whether the member votes.
 
         Raises the errors of :meth:`rapid.Cluster.update`, and :class:`WaitTimeout` when the others have not
         agreed within ``UPDATE_TIMEOUT``.
@@ -124,10 +124,11 @@ class MemberControl:
         return await self._cluster.force_new_cluster()
 
     async def ask_others(self, address: Endpoint) -> dict[str, Any]:
-        """Return what other members know about an address, and this one may not.
+        """Ask other members why a joiner at this address was refused, or why a member there was removed.
 
-        ``observers`` must verify a joiner there. Only the joiner and its seed are told of their ``refusals``.
-        ``failures`` are its removals as some voters know them: the reports do not reach other members.
+        ``observers`` lists the members that must verify a joiner at the address. ``refusals`` has their
+        refusals, of which only the joiner and its seed are notified. ``failures`` has the removals of the
+        address, with the observers that reported it, which non-voters do not learn.
         """
         try:
             run = self._cluster._services.require_run()

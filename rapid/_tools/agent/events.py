@@ -15,7 +15,7 @@ KEPT = 1024
 
 
 class Events:
-    """Reports in order, numbered from 1. The last ``kept`` reports can still be read. Thread-safe."""
+    """A thread-safe log of a member's events, numbered from 1. It retains the last ``kept`` reports."""
 
     def __init__(self, kept: int = KEPT) -> None:
         self._reports: deque[Report] = deque(maxlen=kept)
@@ -38,7 +38,7 @@ class Events:
         self._wake()
 
     def can_resume(self, after: int) -> bool:
-        """Whether all reports after this number can still be read."""
+        """Return whether all reports after this number are still retained."""
         with self._lock:
             return self.last - len(self._reports) <= after <= self.last
 

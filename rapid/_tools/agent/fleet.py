@@ -40,40 +40,40 @@ class AgentProcess:
         self.process = process
         self.name = name
         self.endpoint: str | None = None
-        """The address at which it listens. None until it has reported that."""
+        """The address at which the process listens. None until it has reported the address."""
         self.is_ready = False
-        """Whether it listens."""
+        """Whether the process has reported that it is listening."""
         self.reports: list[Report] = []
-        """All its reports, in order."""
+        """All reports that the process has printed, in order."""
         self.views: list[Report] = []
-        """Its reports of views, in order."""
+        """The process's reports of views, in order."""
         self.last_words: deque[str] = deque(maxlen=_ERROR_LINES)
-        """The last lines of its standard error."""
+        """The last lines of the process's standard error."""
         self.is_killed = False
-        """Whether it was sent SIGKILL."""
+        """Whether the process was sent SIGKILL."""
         self.may_end = False
         """Whether an exit with an error is expected: after any signal, or when the caller sets this."""
         self.ended = False
-        """Whether it has ended and all its output was read."""
+        """Whether the process has exited and all its output was read."""
 
     @property
     def view(self) -> Report | None:
-        """The report of its newest view, or None."""
+        """The report of the process's newest view, or None."""
         return self.views[-1] if self.views else None
 
     @property
     def size(self) -> int:
-        """The size of its newest view, or 0 when it has none."""
+        """The size of the process's newest view, or 0 when it has none."""
         return self.views[-1]["size"] if self.views else 0
 
     @property
     def status(self) -> int | None:
-        """Its exit status. None while it runs."""
+        """The exit status of the process. None while it runs."""
         return self.process.returncode
 
     @property
     def has_failed(self) -> bool:
-        """Whether it exited with an error that was not expected."""
+        """Whether the process exited with an unexpected error."""
         return self.ended and self.status != 0 and not self.may_end
 
     def events(self, name: str) -> list[Report]:
@@ -81,12 +81,12 @@ class AgentProcess:
         return [report for report in self.reports if report["event"] == name]
 
     def release(self) -> None:
-        """Send the line for which a process with ``--wait`` is waiting."""
+        """Let a process that was started with ``--wait`` join, by writing a line to its standard input."""
         assert self.process.stdin is not None, "it is a pipe"
         self.process.stdin.write(b"\n")
 
     def kill(self) -> None:
-        """Send ``KILL``."""
+        """Kill the process, with SIGKILL where the system has it."""
         self.send(KILL)
 
     def terminate(self) -> None:
@@ -94,27 +94,27 @@ class AgentProcess:
         self.send(signal.SIGTERM)
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal to it and, if the system has process groups, to all processes that it started.
+        """Send a signal to the process and, if the system has process groups, to its descendants.
 
-        Does nothing when it has ended.
+        Does nothing when the process has ended.
         """
         self.is_killed |= number is KILL
         self.may_end = True
         self._signal(number)
 
     def suspend(self) -> None:
-        """Stop it from running, with all processes that it started."""
+        """Suspend the process and its descendants."""
         self.may_end = True
         if not self.ended:
             suspend_group(self.process.pid)
 
     def _signal(self, number: signal.Signals) -> None:
-        # a group keeps its id while any process is in it, but Windows soon uses that of a process again
+        # a process group keeps its id while it has a process, but Windows soon reuses a process id
         if not (self.ended or (sys.platform == "win32" and self.status is not None)):
             signal_group(self.process.pid, number)
 
     def take(self, line: bytes) -> None:
-        """Parse one line of its standard output. Raises ValueError when it is not a report."""
+        """Parse and record one line of the process's output. Raises ValueError when it is not a report."""
         try:
             report: Report = json.loads(line)
             match report["event"]:
@@ -132,7 +132,7 @@ class AgentProcess:
 
 
 def _ignore_report() -> None:
-    """The default callback of a fleet."""
+    """Do nothing. This is the default ``on_report`` callback of a :class:`Fleet`."""
 
 
 class Fleet:
@@ -169,12 +169,12 @@ class Fleet:
         environment: Mapping[str, str] | None = None,
         log: IO[bytes] | None = None,
     ) -> AgentProcess:
-        """Start any command that prints such reports. Its standard error goes to ``log``, if one is given.
+        """Start a command that prints JSON reports like an agent. Standard error goes to ``log``, if given.
 
         The process does not receive Ctrl-C, because it has its own session or, on Windows, its own process
         group. This process decides what to do with the others then.
 
-        Raises Overdue when the system has no room for another process.
+        Raises :class:`Overdue` when the system cannot start the process.
         """
         starting = asyncio.create_subprocess_exec(
             *command,
@@ -277,7 +277,7 @@ class Fleet:
 
 
 def named(agents: Iterable[object], most: int = 5) -> str:
-    """List up to ``most`` processes for a message."""
+    """Join the names of up to ``most`` processes for a message, and count the rest."""
     names = [str(agent) for agent in agents]
     more = f" and {len(names) - most} more" if len(names) > most else ""
     return ", ".join(names[:most]) + more

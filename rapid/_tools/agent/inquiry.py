@@ -1,4 +1,4 @@
-"""Asks members for their reports, and follows their views to all other members."""
+"""Collects the status reports of a cluster: queries the given members, then all members in their views."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ if TYPE_CHECKING:
     from rapid._member.transport.transport import Transport
 
 AT_ONCE = 256
-"""The most members that are asked at the same time."""
+"""The maximum number of members that are queried concurrently."""
 ADDRESSES_LIMIT = 20_000
-"""The most addresses that one inquiry asks."""
+"""The maximum number of addresses that one inquiry queries."""
 WRITE_PATIENCE = 3
 """The factor on the timeout for a member that may be writing its state file. It answers between writes."""
 IN_VIEW = ("healthy", "quorum_lost", "leaving", "merging")
-"""The states in which a member takes its view for the present one."""
+"""The states in which a member considers its view current."""
 
 Report = dict[str, Any]
-"""What a member says of itself; see :mod:`rapid._member.runtime.member_report`."""
+"""A member's status report; see :mod:`rapid._member.runtime.member_report`."""
 
 
 class _Added(NamedTuple):
-    """The type of a key that members of earlier releases do not report, and its value for them."""
+    """The schema of a report key that earlier releases lack, and the default to fill in for them."""
 
     shape: Any
     default: Any
@@ -91,9 +91,9 @@ _SHAPE: dict[str, Any] = {
     "busy_peers": _Added([{"endpoint": str, "seconds": _NUMBER, "durable": _Added(bool, False)}], []),
     "departures": _Added([{"endpoint": str, "age": _NUMBER}], []),
 }
-"""The keys that this release reads, with their types. A report may have more."""
+"""The schema of a status report: the keys that this release reads, with their types. More are allowed."""
 _PAGE = {"leader": _TEXT, "members": [{"endpoint": str, "node_id": str, "votes": bool, "metadata": dict}]}
-"""The shape of a page of a listing."""
+"""The schema of one page of a member list."""
 
 
 @dataclass
@@ -104,7 +104,7 @@ class Answer:
     is_given: bool = False
     """Whether the operator has named the address."""
     is_member: bool = False
-    """Whether the address is in a present view."""
+    """Whether the address is in some member's current view."""
     report: Report | None = None
     failure: Failure | None = None
     error: str | None = None
@@ -113,7 +113,7 @@ class Answer:
 async def ask_member(
     transport: Transport, peer: Endpoint, seconds: float, *, members: bool = False
 ) -> Report:
-    """Return the checked report of one member. Raises :class:`NoStatus`."""
+    """Request and validate the status report of one member. Raises :class:`NoStatus`."""
     return _parse_report(await ask_status(transport, peer, seconds, with_members=members))
 
 
@@ -164,7 +164,7 @@ def _parse_page(frame: bytes, room: int) -> dict[str, Any]:
 
 
 def _fits(value: object, shape: Any) -> bool:
-    """Return whether a value has a shape, and fill in the keys that an older member lacks."""
+    """Return whether a JSON value matches a schema, and fill in the keys that an older release omits."""
     if isinstance(shape, dict):
         return isinstance(value, dict) and all(
             _fits(value.setdefault(key, kind.default), kind.shape)
@@ -180,13 +180,15 @@ def _fits(value: object, shape: Any) -> bool:
 async def inquire(
     transport: Transport, given: Iterable[Endpoint], seconds: float, *, earlier: Sequence[Answer] = ()
 ) -> list[Answer]:
-    """Ask these addresses and all that their reports lead to, each within ``seconds``.
+    """Request the status of these addresses and of those that their reports name, each within ``seconds``.
 
-    Besides the views, it follows seeds, other clusters and failed members: a second cluster or an evicted
-    member is in no view of the first. Those are only in the result if they answer with the same cluster name.
-    So is a seed whose TLS differs: a replica with the wrong secret shows nowhere else.
+    Besides the views, the inquiry follows seeds, other clusters and failed members, because a second cluster
+    or an evicted member is in no view of the first cluster. These extra addresses are in the result only if
+    they answer with the same cluster name. A seed whose TLS differs is included too, because a replica with
+    the wrong secret shows nowhere else.
 
-    To ask again, pass the ``earlier`` answers. A process that has answered and then left is not missed.
+    To repeat an inquiry, pass the ``earlier`` answers. A process that answered earlier and has since left is
+    not reported as missing.
     """
     inquiry = _Inquiry(transport, seconds, {one.report["cluster_name"] for one in earlier if one.report})
     async with inquiry.tasks:
@@ -211,7 +213,7 @@ class _Inquiry:
         self._slots = asyncio.Semaphore(min(AT_ONCE, capacity().outbound))
         self._names = names
         self._listed: set[tuple[str | None, bool]] = set()
-        """The views whose members are known. With every answer, their list would grow with the square."""
+        """The views whose member lists were requested. Requesting every member's list is quadratic."""
 
     def add(self, endpoint: Endpoint, *, members: bool) -> Answer:
         if endpoint not in self.answers:
@@ -265,7 +267,11 @@ class _Inquiry:
 
 
 def _select(answers: list[Answer]) -> list[Answer]:
-    """Keep one answer for each process, if possible that at its own address, and drop the failed leads."""
+    """Keep one answer for each process, preferring the answer from its advertised address.
+
+    A failed query is kept only for an address that the operator gave, that a given member advertises, that is
+    in a view, or that is a seed whose TLS differs.
+    """
     advertised = {one.report["endpoint"] for one in answers if one.report and one.is_given}
     seeds = {seed for one in answers if one.report for seed in one.report["seeds"]}
     found: dict[str, Answer] = {}

@@ -32,7 +32,7 @@ class _Lines(logging.Handler):
 
 @contextmanager
 def printed_log() -> Iterator[None]:
-    """Print warnings and errors within the block. Lesser events are reports on standard output."""
+    """Print logged warnings and errors to standard error inside the ``with`` statement."""
     handler, propagates = _Lines(logging.WARNING), LOGGER.propagate
     LOGGER.addHandler(handler)
     LOGGER.propagate = False

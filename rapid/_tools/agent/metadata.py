@@ -9,7 +9,7 @@ from rapid.protocol.lease.offers import IDLE
 
 
 def without_marks(metadata: Mapping[str, str]) -> dict[str, str]:
-    """Return the metadata to show to people. The reason of a sick member stays."""
+    """Return the metadata without the library's idle and sick markers, but with a sick member's reason."""
     return {
         key: value
         for key, value in metadata.items()

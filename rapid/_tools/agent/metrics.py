@@ -16,7 +16,7 @@ _tallies: WeakKeyDictionary[Feed, ChangeCounts] = WeakKeyDictionary()
 def exposition_of(cluster: Cluster, counts: Mapping[str, int]) -> Exposition | None:
     """Return a function that formats the metrics of a cluster, and counters of this process, as text.
 
-    Returns None without that package.
+    Returns None if prometheus_client cannot be imported.
     """
     try:
         from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
@@ -33,7 +33,10 @@ def exposition_of(cluster: Cluster, counts: Mapping[str, int]) -> Exposition | N
 
 
 def _find_tally(feed: Feed) -> ChangeCounts:
-    """Return a member's counts. They need no subscription, whose event loop could end before the member."""
+    """Return the counters of a member's changes, and create them at the first call.
+
+    They listen to the feed directly, because a subscription's event loop could end before the member.
+    """
     with feed.lock:
         if (tally := _tallies.get(feed)) is None:
             tally = _tallies[feed] = ChangeCounts()

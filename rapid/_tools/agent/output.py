@@ -22,7 +22,7 @@ LIMIT = 1 << 20
 FIRST_PAUSE, LONGEST_PAUSE = 0.1, 5.0
 """Seconds between attempts to write after a failure. Each pause is twice as long as the previous one."""
 FLUSH = 1.0
-"""Seconds to flush the buffer at the end."""
+"""The timeout in seconds for flushing the buffer at exit."""
 LONGEST_LINE = 1 << 16
 """Characters after which an unfinished line is written anyway."""
 
@@ -83,7 +83,7 @@ class LineWriter:
             self._changed.notify()
 
     def close(self, within: float) -> int:
-        """Accept no more lines, flush the buffer within some seconds, and return the number of lost lines."""
+        """Accept no more lines, flush for up to ``within`` seconds, and return the number of lost lines."""
         with self._changed:
             self._closing = True
             self._changed.notify()
@@ -173,7 +173,7 @@ class LineWriter:
             )
 
     def _wait_before_retry(self, pause: float) -> bool:
-        """Wait before the next attempt. Returns True when there is none, because the writer is closing."""
+        """Wait before retrying a write. Return True, without waiting, if the writer is closing."""
         with self._changed:
             if self._closing:
                 return True

@@ -1,4 +1,4 @@
-"""The live page of an agent: one document, assembled from the files of this package."""
+"""The web page of the admin endpoint: one HTML document, assembled from the files of this package."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ def printable(text: object) -> str:
 
 
 def quoted(text: str) -> str:
-    """Return the :func:`printable` text, in quotation marks unless it is a single word."""
+    """Return the text with invisible characters escaped, in quotation marks unless it is a single word."""
     shown = printable(text)
     if shown and " " not in shown and '"' not in shown:
         return shown

@@ -21,7 +21,7 @@ ALERT_DELAY = 0.05
 
 
 class Recorder:
-    """Takes one member's changes and alerts on one event loop. Any other loop may read the results."""
+    """Records one member's changes and alerts on one event loop. Any other loop may read the results."""
 
     def __init__(self, cluster: Cluster) -> None:
         settings, detector = cluster.settings, cluster._options.failure_detector
@@ -46,7 +46,7 @@ class Recorder:
             asyncio.get_running_loop().call_later(ALERT_DELAY, self._flush_alerts)
 
     def follow(self, cluster: Cluster) -> None:
-        """Begin with what the member remembers, and record on the library's thread until the member ends."""
+        """Load the member's past removals and alerts, then record new events on the library's thread."""
         feed = cluster._feed
         with feed.lock:
             if (view := feed.view) is not None:

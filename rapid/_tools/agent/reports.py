@@ -1,4 +1,4 @@
-"""Reports of what happens to a member: JSON objects for programs, lines for people."""
+"""Formats a member's events as reports: JSON objects for programs, and lines of text for people."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def now(event: str, **fields: object) -> Report:
 
 
 def as_listening(endpoint: object, node_id: object, settings: Settings) -> Report:
-    """Return the first report of a member, with its settings and the directory of its package."""
+    """Return the ``listening`` report of a member, with its settings and the directory of its package."""
     values = {name: "inf" if value == inf else value for name, value in asdict(settings).items()}
     package = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
     return now("listening", endpoint=str(endpoint), node_id=str(node_id), settings=values, package=package)
@@ -77,7 +77,7 @@ def as_report(change: Change, before: View | None = None) -> Report:
 
 
 def _view_fields(change: ViewChange) -> Report:
-    """Return the fields of a view event. Those of ``view`` are repeated at the top level."""
+    """Return the fields of a ``view`` report. The entries under ``view`` also appear at the top level."""
     view = change.view
     name = {
         "cluster_id": view.cluster_id,
@@ -121,7 +121,7 @@ def as_text(report: Report) -> str:
 
 
 def is_news(report: Report) -> bool:
-    """Return whether people should see a report. A tick, a plan or an offer of work changes no member."""
+    """Return whether a report belongs in the text output, which omits views that change no member."""
     return report["event"] != "view" or any(map(report.get, ("joined", "removed", "updated", "skipped")))
 
 

@@ -1,4 +1,4 @@
-"""Serves an ASGI application on the event loop of the caller, for the duration of a block."""
+"""Serves an ASGI application on the caller's event loop, inside an ``async with`` statement."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from rapid.errors import BindError
 from rapid.overlay.member import Endpoint
 
 GRACE = 2
-"""Whole seconds that unfinished responses may take at shutdown."""
+"""Seconds that unfinished responses may take at shutdown. An integer."""
 CONNECTIONS = 64
 """The maximum number of concurrent connections."""
 SHARE = 4
@@ -37,7 +37,7 @@ EXHAUSTED = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 class _Server(uvicorn.Server):
     @contextmanager
     def capture_signals(self) -> Generator[None, None, None]:
-        """Leave signals to the program."""
+        """Install no signal handlers, unlike uvicorn: the program handles signals itself."""
         yield
 
 
@@ -105,7 +105,7 @@ def most_connections() -> int:
 
 @contextmanager
 def _quiet_when_exhausted(descriptor: int, counts: Counter[str]) -> Iterator[None]:
-    """Report only once that there is no file descriptor for a connection, and count the rest.
+    """Print only the first failure to accept a connection for lack of resources, and count them all.
 
     The event loop would report each of its attempts, one a second.
     """

@@ -49,7 +49,7 @@ class AgentService(MemberControl):
 
     @property
     def was_told_to_leave(self) -> bool:
-        """Whether a command, and no signal, has ended the member."""
+        """Whether the member has left because of ``rapid leave``, rather than a signal."""
         return self._departure is not None and not self._ended_by_signal
 
     async def run(self, released: Callable[[], Awaitable[None]] | None = None) -> int:
@@ -88,7 +88,7 @@ class AgentService(MemberControl):
             return 0
 
     async def leave(self) -> None:
-        """Leave the cluster, and end once the others have agreed on that.
+        """Leave the cluster, and wait until the other members have agreed. The agent then exits.
 
         Raises the errors of :meth:`rapid.Cluster.leave`, and :class:`StateError` before the first view.
         """
@@ -160,7 +160,7 @@ Serving = Callable[[AgentService, ViewHistory, Events], AbstractAsyncContextMana
 
 
 def _create_admin(configuration: AgentConfig, counts: Counter[str]) -> Serving:
-    """Return the admin endpoint as configured. Raises :class:`SettingsError` without its packages."""
+    """Return a function that serves the admin endpoint. Raises :class:`SettingsError` without the extra."""
     try:
         from rapid._tools.agent.admin import Admin
         from rapid._tools.agent.admin_access import AdminAccess

@@ -56,7 +56,10 @@ def call_at(numbers: Iterable[signal.Signals], call: Callable[[int], None]) -> N
 
 
 def _wake_regularly(loop: asyncio.AbstractEventLoop) -> None:
-    """Wake the main thread regularly: its signal handlers wait while another thread received the signal."""
+    """Wake the event loop every ``PAUSE`` seconds, so that Python's signal handlers can run.
+
+    They run on the main thread, which keeps sleeping if another thread has received the signal.
+    """
     loop.call_later(PAUSE, _wake_regularly, loop)
 
 

@@ -58,15 +58,15 @@ _READERS: dict[str, Reader] = {
     "secret": values.read_shared_secrets,
 }
 _SAFEGUARDS = (*SEEDS, "state", "cluster_id", "bootstrap_expect", "tls_ca", "tls_certificate", "tls_key")
-"""Fields whose loss is reported, because the agent then forms another cluster or runs unprotected."""
+"""Fields that cause a warning when empty, since the agent may then form another cluster or lack TLS."""
 _KEPT_EMPTY = ("cluster_name", "admin_token", *SECRETS)
-"""Fields for which empty is a value: no name, and secrets that are refused because they protect nothing."""
+"""Fields whose empty value does not mean "unset". An empty name is valid, and an empty secret is refused."""
 _MAY_BE_EMPTY = ("seed_dns", "seed_srv", "seed_file")
 """Arguments that a script may leave empty on the first member, as in ``--seed-file "$SEEDS"``."""
 _OTHER_NAMES = dict.fromkeys(
     ("join", "peers", "members", "nodes", "hosts", "seed_nodes", "seed_list"), "seeds"
 )
-"""What other programs call a field."""
+"""Other programs' names for a field, used to suggest the right variable."""
 _FLAGS = {"vote": "votes", "set": "settings", "seed": "seeds"}
 """The fields whose flags have another name."""
 _ONLY_FLAGS = {
@@ -80,7 +80,7 @@ _SERVICE_LINK = re.compile(r"(^|_)(service_host|service_port(_\w+)?|port(_\d+_\w
 
 
 class _Entry(NamedTuple):
-    """The value of a field as one argument, variable or line of the file gives it."""
+    """A configuration field's value, with its source: an argument, a variable or the file."""
 
     field: str
     value: object
@@ -131,7 +131,7 @@ def configured(
 
 
 def configures(variable: str) -> bool:
-    """Whether an agent reads the environment variable with this name."""
+    """Return whether an agent reads the environment variable with this name."""
     name = _unprefixed(variable)
     return name is not None and (name.partition(NESTED)[0] in _FIELDS or name == "config")
 
@@ -155,7 +155,7 @@ def written_in(problem: Exception, arguments: Mapping[str, Any], file: str | Non
 
 
 def _trim_cluster_name(layers: list[list[_Entry]]) -> list[list[_Entry]]:
-    """Apply ``trim_cluster_name``. Text in the file has quotation marks, and was never trimmed."""
+    """Strip the spaces around the cluster name if ``trim_cluster_name`` is set, except in the file."""
     given = (entry for layer in layers for entry in layer if entry.field == "trim_cluster_name")
     choices = [choice.value for entry in given if (choice := _convert(entry, lambda _: None))]
     if choices[-1:] != [True]:
@@ -169,7 +169,7 @@ def _trim_cluster_name(layers: list[list[_Entry]]) -> list[list[_Entry]]:
 
 
 def _with_stored_name(config: AgentConfig, warn: Warn) -> AgentConfig:
-    """Drop the spaces around the cluster name if the state file has it without, as version 0.2.0 wrote it."""
+    """Strip the spaces around the cluster name if the state file has it stripped, as 0.2.0 wrote it."""
     trimmed = trim(config.cluster_name)
     if trimmed == config.cluster_name or not config.state or not Path(config.state).is_file():
         return config
@@ -271,7 +271,7 @@ def _variable_entries(warn: Warn) -> Iterator[_Entry]:
 
 
 def _advise(name: str) -> str | None:
-    """Return what to use in place of an unknown variable, or None if it belongs to another program."""
+    """Return advice for an unknown ``RAPID_*`` variable, or None if it seems to belong to another program."""
     flag = field_name(name)
     if flag in _ONLY_FLAGS:
         return f"use the flag --{flag.replace('_', '-')} of '{_ONLY_FLAGS[flag]}'"

@@ -23,7 +23,7 @@ def scrape_targets(
     with_sick: bool = False,
     loopback: LoopbackCheck | None = None,
 ) -> list[dict[str, Any]]:
-    """Return a target group for each member; for a sick one only ``with_sick``.
+    """Return a Prometheus target group for each member. Sick members are included only if ``with_sick``.
 
     A member without an address under ``key`` is listed at ``port`` of its host, or left out if that is 0.
     Members of one host then share an address, which is listed once: for the member that publishes it, or else

@@ -11,7 +11,7 @@ from rapid.errors import SettingsError
 
 
 class BadStatus(Exception):
-    """The service has answered, but not with success."""
+    """The checked service has answered with an HTTP status outside 200 to 299."""
 
 
 class UrlCheck:

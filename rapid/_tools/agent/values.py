@@ -30,7 +30,7 @@ _SHELL_OPERATORS = {"|", "||", "&&", ">", ">>", "<", "2>&1", "2>/dev/null"}
 
 
 class Verbatim(str):
-    """A string of the file. Its quotation marks show where it ends, so free text keeps its spaces."""
+    """A string from the TOML file. It was quoted there, so its surrounding spaces are kept."""
 
     __slots__ = ()
 
@@ -48,7 +48,7 @@ def as_text(value: object) -> str:
 
 
 def ends_in_comment(text: str) -> bool:
-    """Return whether a variable has a comment that an env file has passed on. Quoted text has none."""
+    """Return whether a variable's value has a ``#`` comment outside quotes, as an env file may pass on."""
     return re.search(r"\s#", re.sub(r"""(?<!\w)("[^"]*"|'[^']*')""", "''", text)) is not None
 
 
@@ -63,7 +63,7 @@ def read_word(value: object, doubts: list[str]) -> str:
 
 
 def read_path(value: object, doubts: list[str]) -> str:
-    """Read the path of a file. No shell expands ``~`` in a file or after ``--state=``."""
+    """Read a file path and expand ``~``, which no shell does in a TOML file or after ``--state=``."""
     typed = as_text(value)
     text = typed if isinstance(value, Verbatim) else unquote(typed)
     path = os.path.expanduser(text) if trim(text) else ""
@@ -76,7 +76,7 @@ def read_path(value: object, doubts: list[str]) -> str:
 
 
 def read_secret(value: object, doubts: list[str]) -> str:
-    """Read a secret. A file that holds one usually ends with a line break."""
+    """Read a secret, and strip surrounding white space, such as the final line break of its file."""
     return trim(as_text(value))
 
 
@@ -180,7 +180,7 @@ def split_settings(value: object) -> Iterator[tuple[str, object]]:
 
 
 def read_setting(name: str, value: object) -> str | float:
-    """Read one setting, or the ``base`` of all."""
+    """Read the value of one setting, or of ``base``, which selects the defaults: lan, wan or local."""
     if name == "base":
         base = read_word(value, []).lower()
         if base not in BASES:

@@ -54,13 +54,13 @@ class ViewHistory:
         self._removals: deque[dict[str, Any]] = deque(maxlen=REMOVALS)
         self._alerts: dict[Origin, list[tuple[float, Alert]]] = {}
         self._since: dict[Endpoint, int] = {}
-        """The view in which each member has joined, where this record has seen that."""
+        """The version of the view in which each member joined, if this history has seen the join."""
         self._complete_since = 0
-        """The first view of this record, or the first one after a gap."""
+        """The version since which this history is complete: its first view, or the one after a gap."""
         self._cached_rings: tuple[View, list[list[int]]] | None = None
 
     def alerted(self, origin: Origin, alert: Alert) -> Report:
-        """Add a new and valid alert, and return its report. A withdrawal removes the earlier alerts."""
+        """Record a new and valid alert, and return its report. A withdrawal removes the alerts it revokes."""
         t = time.time()
         if origin not in self._alerts:
             self._alerts[origin] = []
@@ -74,7 +74,7 @@ class ViewHistory:
         return as_alert(t, alert)
 
     def changed(self, change: Change) -> Report:
-        """Add the next change, and return its report."""
+        """Record the member's next change, such as a new view, and return its report."""
         report = as_report(change, self.view)
         self._make_room()
         if isinstance(change, ViewChange) and self.view is not None:
@@ -149,14 +149,17 @@ class ViewHistory:
         }
 
     def _make_room(self) -> None:
-        """Drop a view that changed no member, so that the ticks of a schedule do not displace the others."""
+        """Drop the oldest view that changed no member, if the history is full and mostly has such views.
+
+        Otherwise the views caused by a schedule's ticks would displace the membership changes.
+        """
         if len(self.changes) == VIEWS:
             routine = [at for at, change in enumerate(self.changes) if _is_routine(change)]
             if len(routine) > VIEWS // 2:
                 del self.changes[routine[0]]
 
     def _known_spelling(self, endpoint: Endpoint) -> Endpoint:
-        """Return the address as its member writes it, which may differ in letter case."""
+        """Return the address as its member spells it, which may differ in letter case."""
         known = [member.endpoint for member in self.view.members] if self.view is not None else []
         known += [Endpoint.parse(each["subject"]) for each in self.alerts]
         known += [Endpoint.parse(each["endpoint"]) for each in reversed(self._removals.copy())]
@@ -213,9 +216,10 @@ class ViewHistory:
 
 
 def _describe_details(change: ViewChange, before: View) -> Report:
-    """Return ``written``, the agreed values that changed, and ``offered``.
+    """Return the extra fields of a view's report, and omit those that are empty.
 
-    That lists the updated members that have only entered or left a block. Empty lists are left out.
+    ``written`` names the agreed values that changed. ``offered`` lists the updated members that have only
+    entered or left a context.
     """
     view, written = change.view, set[str]()
     if view.agreed_values is not before.agreed_values:
@@ -234,7 +238,7 @@ def _is_routine(change: Report) -> bool:
 
 
 def _apply_withdrawal(kept: Iterable[tuple[float, Alert]], withdrawal: Alert) -> list[tuple[float, Alert]]:
-    """Return the alerts without the withdrawn rings."""
+    """Remove the rings that an observer has withdrawn from its alerts, and return the alerts that remain."""
     left = []
     withdrawn = Status.DOWN if withdrawal.status is Status.WITHDRAWN else withdrawal.status
     for t, alert in kept:

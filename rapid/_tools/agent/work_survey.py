@@ -1,4 +1,4 @@
-"""Asks the members for their work on behalf of any number of clients."""
+"""Queries which exclusive work each member runs, and shares the result among the admin endpoint's clients."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from rapid.views.view import View
 from rapid.views.work_status import WorkStatus
 
 REUSED = 1.0
-"""Seconds for which an answer serves further clients, unless the view changes."""
+"""Seconds for which a survey's result is cached, unless the view changes."""
 ABANDONED = 100
-"""The most blocks without a worker that are remembered, the latest."""
+"""The maximum number of remembered contexts that no member offers any more. The latest are kept."""
 
 Survey = Callable[[], Awaitable[Mapping[Endpoint, tuple[WorkStatus, ...] | None]]]
 
 
 class Workers:
-    """Remembers the blocks whose last worker has gone, of which a view says nothing. Thread-safe."""
+    """Remembers the contexts that no member offers any more, which a view does not list. Thread-safe."""
 
     def __init__(self) -> None:
         self.view: View | None = None
@@ -34,12 +34,12 @@ class Workers:
 
     @property
     def abandoned(self) -> list[dict[str, Any]]:
-        """Each such block with its last worker, and the time at which that went."""
+        """The contexts that no member offers any more, each with its last member and the time of the loss."""
         with self._lock:
             return [self._abandoned[key] for key in sorted(self._abandoned)]
 
     def follow(self, view: View) -> None:
-        """Take the next view."""
+        """Record the offers of the next view, and mark the contexts that have lost their last member."""
         with self._lock:
             self.view, before, self._offered = view, self._offered, {}
             for endpoint, offers in view.offers.items():
@@ -50,7 +50,7 @@ class Workers:
                     self._abandoned[kind, name] = block
 
     def add(self, endpoint: Endpoint, blocks: Iterable[Offer | WorkStatus]) -> None:
-        """Record that a member is in these blocks."""
+        """Record that a member has entered these contexts."""
         with self._lock:
             for block in (one for one in blocks if one.kind != "locks"):  # views name only their singleton
                 self._offered[block.kind, block.name] = endpoint
@@ -58,7 +58,7 @@ class Workers:
 
 
 class WorkSurvey:
-    """Runs one survey at a time, so that open pages do not multiply the requests to the members."""
+    """Queries the members' work one survey at a time and caches it, so that more clients add no requests."""
 
     def __init__(self, survey: Survey, workers: Workers) -> None:
         self._workers = workers
@@ -69,7 +69,7 @@ class WorkSurvey:
         self._answer: dict[str, Any] = {}
 
     async def read(self, view: View) -> dict[str, Any]:
-        """Return the blocks of each member that offers work; None for a member that did not answer."""
+        """Return the status of each member's contexts, by address; None for a member that did not answer."""
         clock = asyncio.get_running_loop().time
         async with self._lock:
             if view is not self._view or clock() >= self._expires:

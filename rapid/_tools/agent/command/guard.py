@@ -1,8 +1,9 @@
-"""The guard: a process that runs one command, and ends it before the lease does.
+"""The guard: a process that runs one command, and terminates it before the member's lease expires.
 
-The member may be stopped or killed at any time, so the deadline is kept here, in a session of its own. The
-two exchange JSON lines over the socket whose descriptor is the only argument; ``guarded.py`` is the other
-end. All times are of :data:`rapid._member.runtime.services.clock.clock`, which the processes of a host share.
+The member may be suspended or killed at any time, so the guard enforces the deadline, in a session of its
+own. Member and guard exchange JSON lines over the socket whose descriptor is the only argument;
+``guarded.py`` is the member's end. All times come from :data:`rapid._member.runtime.services.clock.clock`,
+which the processes of a host share.
 """
 
 from __future__ import annotations
@@ -23,9 +24,12 @@ from rapid._member.runtime.services.clock import clock
 from rapid._tools.agent.command.supervisor_signals import SupervisorSignals, read_parent
 
 LONGEST_WAIT = 0.05
-"""Seconds between two readings of the clock, which also counts the time that the machine is suspended."""
+"""The most seconds between two deadline checks. Unlike a timeout, the clock counts a system suspend."""
 RELAY_DELAY = 0.1
-"""Seconds that a relayed signal waits: systemd signals the main process first, and then all others."""
+"""Seconds by which relaying a signal to the command is delayed, so that it is not delivered twice.
+
+systemd signals the main process first, and then all other processes of the service.
+"""
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 
 
@@ -108,14 +112,14 @@ class Guard:
                 self._stop(number, RELAY_DELAY if relayed else 0.0)
 
     def _stop(self, number: int, delay: float = 0.0) -> None:
-        """Ask the command to end, once, and start its grace period."""
+        """Schedule the signal that stops the command, and start the grace period. Later calls do nothing."""
         if self._grace_ends == inf:
             at = min(clock() + delay, max(clock(), self._terminate_at))
             self._grace_ends = at + self._order.get("grace", 0.0)
             self._relays += [(at, number), (at, signal.SIGCONT)]  # a stopped process handles no signal
 
     def _send_due_signals(self) -> None:
-        """Send each signal whose time has come, unless the command has it from the supervisor already."""
+        """Send the command each signal that is due, unless the supervisor (systemd) has already sent it."""
         self._supervisor.collect()
         now = clock()
         for at, number in self._relays:
@@ -134,14 +138,14 @@ class Guard:
         return True
 
     def _kill(self) -> None:
-        """Kill the group, and the descendants that have left it; their children are adopted in turn."""
+        """Kill the command's process group and the guard's children, which include adopted orphans."""
         self._signal(signal.SIGKILL)
         for pid in _list_children():
             with suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, signal.SIGKILL)
 
     def _reap(self, child: subprocess.Popen[bytes]) -> bool:
-        """Collect the processes that have ended, and return whether any is left."""
+        """Reap the child processes that have exited, and return whether any process is left."""
         while True:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG)
@@ -214,5 +218,5 @@ def _list_children() -> list[int]:
 
 
 if __name__ == "__main__":
-    # the original descriptor stays open until the exit, which the member takes as the end of all processes
+    # the original descriptor closes at the exit, which tells the member that all processes have ended
     Guard(socket.socket(fileno=os.dup(int(sys.argv[1])))).run()

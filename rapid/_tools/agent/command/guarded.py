@@ -14,15 +14,17 @@ from rapid._base.system.unix import os, signal
 from rapid._member.runtime.services.clock import clock
 
 TERMINATE_BEFORE = 0.1
-"""The part of a lease before its end at which the command gets SIGTERM. Renewals come earlier."""
+"""The command gets SIGTERM when this fraction of the lease duration is left. Renewals come earlier."""
 KILL_BEFORE = 0.05
-"""The same for SIGKILL."""
+"""The command gets SIGKILL when this fraction of the lease duration is left."""
 SEND_TIMEOUT = 5.0
 """Seconds for a guard to read a command whose environment is larger than the socket's buffer."""
 
 
 class GuardedCommand:
-    """One run of a command under its guard. The guard starts it at the first :meth:`extend`.
+    """One run of a command under a guard process, which terminates it before the lease expires.
+
+    The guard starts the command at the first :meth:`extend`.
 
     Args:
         command: The program and its arguments.
@@ -47,7 +49,7 @@ class GuardedCommand:
         self.returncode: int | None = None
         """As in :mod:`subprocess`; None when the command has not started or not ended."""
         self.errno: int | None = None
-        """Why the command could not start."""
+        """The error number if the command could not start."""
         self.expired = False
         """Whether the guard ended the command, or did not start it, because the lease was about to end."""
         self.stopping = False
@@ -77,7 +79,7 @@ class GuardedCommand:
         self._send(terminate_at=expires_at - TERMINATE_BEFORE * self.lease, kill_at=kill_at)
         if self._backstop is not None:
             self._backstop.cancel()
-        # the guard may be the one that is stopped
+        # the guard itself may be suspended, so the member also kills the command before the lease expires
         self._backstop = self._loop.call_later((kill_at + expires_at) / 2 - clock(), self._expire)
 
     def send_signal(self, number: int) -> None:
@@ -85,7 +87,7 @@ class GuardedCommand:
         self._send(signal=number)
 
     def stop(self, number: int = signal.SIGTERM, *, relayed: bool = False) -> None:
-        """Send this signal, unless one was sent before, and SIGKILL after the grace period.
+        """Stop the command with this signal, unless it is already stopping, and SIGKILL after ``grace``.
 
         ``relayed`` says that a supervisor may be sending the same signal to all processes right now.
         """

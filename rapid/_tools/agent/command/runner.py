@@ -60,7 +60,7 @@ class CommandRunner:
         self.finished = asyncio.Event()
         """Set when a command has exited by itself or could not start, and by :meth:`stop`."""
         self._exited = False
-        """Whether a command has exited by itself; the others are stopped then, and do not count."""
+        """Whether a command has exited by itself. The other commands' exit statuses are then ignored."""
         self._cluster = cluster
         self._name = name
         self._command = command
@@ -72,7 +72,7 @@ class CommandRunner:
         self._running: dict[Shard | None, GuardedCommand] = {}
         timeout = grace + HANDOFF_MARGIN
         self.block: AbstractAsyncContextManager[object]
-        """The block of exclusive work; commands run while it is entered."""
+        """The context of exclusive work; commands run while it is entered."""
         if names is None:
             run, drain = partial(self._run, None), partial(self._drain, None)
             self.block = singleton(
@@ -162,7 +162,7 @@ class CommandRunner:
             how = f"exited with status {code}" if code >= 0 else f"was ended by signal {-code}"
             self._say(f"{label} {how}")
             if command.stopping and not self.finished.is_set():
-                return  # it moves to another member, and this one stands by
+                return  # the item moves to another member, and this member stands by
             status = code if code >= 0 else 128 - code
         if not self.finished.is_set():
             self.status, self._exited = status, True

@@ -9,12 +9,12 @@ from itertools import pairwise
 from rapid._member.parsing import parse_json, trim, unquote
 
 SHARDS_LIMIT = 4096
-"""The most shards; each takes two processes on its owner."""
+"""The maximum number of shards. Each needs two processes on its owner: the command and its guard."""
 
 _RANGE = re.compile(r"([0-9]{1,18})(?:\s*(?:-|\.\.|\u2013)\s*([0-9]{1,18})(?::([1-9][0-9]{0,17}))?)?")
 """A number, or a range as Slurm and the shells write it, with an optional step."""
 _PATTERN = re.compile(r"[\[{]\d+(-|\.\.|:)\d+[\]}]|\{[^}]*(,|$)|^\d+:\d+$|\$[{(A-Za-z]")
-"""What a shell, Slurm or Ansible would expand."""
+"""Matches the patterns and variables that a shell, Slurm or Ansible would expand."""
 _EXACT = 'for exact names, give a JSON array such as \'["a b", "0-3"]\''
 
 
@@ -63,7 +63,8 @@ def _read_list(text: str, warn: Callable[[str], None]) -> list[str]:
 def _expand_ranges(items: list[str]) -> list[str] | None:
     """Return the numbers in a list of numbers and ranges, or None when the items are names.
 
-    Ranges that descend (``2024-01``), overlap or touch (``0-99,100-199``) are names: nobody lists numbers so.
+    Ranges that descend (``2024-01``), overlap or touch (``0-99,100-199``) count as names, because nobody
+    would list numbers that way.
     """
     found = [match for item in items if (match := _RANGE.fullmatch(item))]
     spans = [range(int(each[1]), int(each[2] or each[1]) + 1, int(each[3] or 1)) for each in found]

@@ -13,11 +13,11 @@ from rapid._member.runtime.services.clock import clock
 
 SURVIVED = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 MEMORY = 5.0
-"""Seconds within which the member relays its own copy of a signal, even on a busy machine."""
+"""Seconds for which a supervisor's signal is remembered: enough for a busy member to relay its copy."""
 
 
 class SupervisorSignals:
-    """Keeps signals from ending this process, and remembers those that an ancestor has sent.
+    """Keeps signals from terminating the guard process, and records those sent by an ancestor process.
 
     The guard has a session of its own, so a supervisor only reaches it by signalling all processes, the
     command included. ``pkill python`` reaches the guard without the command, but ``pkill`` is no ancestor.
@@ -38,14 +38,14 @@ class SupervisorSignals:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, self._numbers)
 
     def collect(self) -> None:
-        """Record the signals that have arrived."""
+        """Consume the pending signals, and record those that an ancestor process has sent."""
         if sys.platform == "linux":
             while (info := signal.sigtimedwait(self._numbers, 0)) is not None:
                 if _is_ancestor(info.si_pid):
                     self._received[info.si_signo] = clock()
 
     def take(self, number: int) -> bool:
-        """Return whether the command has just received this signal from the supervisor, and forget it."""
+        """Return whether the supervisor has recently sent this signal, and clear the record of it."""
         self.collect()
         return clock() - self._received.pop(number, -inf) < MEMORY
 

@@ -1,4 +1,4 @@
-"""Compares the reports of all members, and says what is wrong and what to do."""
+"""Diagnoses a cluster for ``rapid status``: compares the members' reports to find problems and remedies."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ __all__ = ["Finding", "diagnose", "examine", "title"]
 STUCK_AFTER = 30.0
 """Seconds after which a lock that others wait for counts as stuck."""
 PATIENCE = 10.0
-"""Seconds for which a state that also occurs in planned steps must last to be a problem."""
+"""Seconds for which a symptom must last to be a problem, if a join, leave or restart may explain it."""
 FIRST_PAUSE = 0.5
 """Seconds before the second inquiry. Each further pause is twice as long."""
 EACH_KIND = 8
-"""The most findings with one code."""
+"""The maximum number of findings that are listed for one code."""
 
 
 async def examine(
@@ -37,10 +37,10 @@ async def examine(
     patience: float = PATIENCE,
     several_services: bool = False,
 ) -> tuple[list[Answer], list[Finding]]:
-    """Ask the members until each finding is certain or gone, and return the last answers and the findings.
+    """Query the members until each finding is confirmed or gone; return the last answers and the findings.
 
-    One look cannot tell a joiner from a process that is kept out, or a member that has just left from a
-    silent one. Such a finding counts only if every inquiry shows it.
+    A single inquiry cannot tell a normal joiner from a process that is kept out, or a member that has just
+    left from a silent one. A finding that may be transient therefore counts only if every inquiry shows it.
     """
     clock = asyncio.get_running_loop().time
     deadline, pause = clock() + patience, FIRST_PAUSE
@@ -54,7 +54,7 @@ async def examine(
         found = _find(Facts(answers, several_services), stuck_after)
         doubts &= {(one.code, sign) for one in found for sign in one.unless_gone}
         if any(one.is_problem and not one.unless_gone for one in found):
-            break  # the cluster is sick in any case, and its operator waits
+            break  # the cluster is unhealthy in any case, and the operator is waiting
     return answers, _arrange(
         one
         for one in found
@@ -63,12 +63,12 @@ async def examine(
 
 
 def diagnose(answers: Sequence[Answer], stuck_after: float = STUCK_AFTER) -> list[Finding]:
-    """Return the findings of a single inquiry, also those that may pass."""
+    """Return the findings from one round of answers, including those that may be transient."""
     return _arrange(_find(Facts(answers), stuck_after))
 
 
 def _find(facts: Facts, stuck_after: float) -> list[Finding]:
-    """Apply all rules, those for causes before those for their effects."""
+    """Apply all diagnosis rules. Rules that find causes come before rules that find their effects."""
     return [
         *connections.find_wrong_addresses(facts),
         *connections.find_tls_problems(facts),
@@ -91,7 +91,7 @@ def _find(facts: Facts, stuck_after: float) -> list[Finding]:
 
 
 def _arrange(found: Iterable[Finding]) -> list[Finding]:
-    """Put problems before notes, and count the findings beyond the limit of their code."""
+    """Sort problems before notes, and replace the findings beyond ``EACH_KIND`` per code with their count."""
     ordered = sorted(found, key=lambda finding: not finding.is_problem)
     totals, seen, kept = Counter(finding.code for finding in ordered), Counter[str](), []
     for finding in ordered:

@@ -1,4 +1,4 @@
-"""Rules about addresses, links and TLS."""
+"""Diagnosis rules for wrong addresses, broken links, refused joiners and TLS."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from rapid.protocol.reasons import Cause, Reason, get_causes
 STILL_REFUSED = 60.0
 """Seconds after its last refusal for which a joiner counts as a problem."""
 INSISTS = 3.0
-"""Seconds for which observers must have refused a joiner. They also refuse one that was just stopped."""
+"""Seconds for which observers must keep refusing a joiner before ``rapid status`` reports it.
+
+Observers also briefly refuse a joiner that was just stopped.
+"""
 
 _FAILURE_REMEDIES = {
     Failure.REFUSED: (
@@ -79,7 +82,7 @@ def find_tls_problems(facts: Facts) -> Iterator[Finding]:
     for report in facts.reports:
         for row in report["tls_mismatches"]:
             failed = facts.failed.get(row["endpoint"])
-            if failed is None or failed.failure is not Failure.TLS:  # otherwise its own finding says so
+            if failed is None or failed.failure is not Failure.TLS:  # otherwise "no_answer" reports it
                 diallers[row["endpoint"], row["reason"]].append(report)
         for doubt in report["secret_warnings"]:
             doubts[doubt].append(report)
@@ -107,7 +110,8 @@ def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
     heard = {address for report in facts.reports for address in report["heard_from"]}
     for address, answer in facts.failed.items():
         has_departed = address in facts.departed and not answer.is_member and _may_have_ended(answer)
-        if address not in facts.by_endpoint and not has_departed:  # the first is a wrong address
+        # a member that answered at another address is reported by find_wrong_addresses
+        if address not in facts.by_endpoint and not has_departed:
             error = answer.error or ""
             if address in busy and answer.failure is Failure.SILENT and Cause.BUSY not in get_causes(error):
                 error = Reason(error + RUNS, Cause.BUSY)  # with TLS, only its observers can tell

@@ -1,4 +1,4 @@
-"""What the rules of the diagnosis read, and what they return."""
+"""The input and the output of the diagnosis rules: :class:`Facts` and :class:`Finding`."""
 
 from __future__ import annotations
 
@@ -12,26 +12,35 @@ from rapid._tools.agent.inquiry import IN_VIEW, Answer, Report
 from rapid.protocol.reasons import Cause
 
 RESTART = 120.0
-"""Seconds for which a member that has left, or was stopped in good order, is not missed."""
+"""Seconds for which a member that has left or stopped gracefully is not reported as missing."""
 YOUNG = 15.0
 """Seconds after its start in which a process may still be finding its cluster."""
 
 
 class Finding(NamedTuple):
-    """One conclusion. Programs can rely on ``code``. One that ``is_problem`` makes the cluster sick."""
+    """One result of the diagnosis: a problem, which makes the cluster unhealthy, or a note.
+
+    ``code`` is a stable identifier for programs.
+    """
 
     code: str
     is_problem: bool
     text: str
     remedy: str = ""
     suspects: Sequence[str] = ()
-    """The addresses at which the remedy looks for the cause; for a link, both ends."""
+    """The addresses at which the operator should look for the cause; for a link, both ends."""
     unless_gone: Sequence[str] = ()
-    """Set if planned steps show the same for a moment: the finding counts if one of these signs lasts."""
+    """Keys of the symptoms, such as addresses, if a join, leave or restart may briefly cause this finding.
+
+    The finding is then reported only if one of these keys appears in every inquiry.
+    """
 
 
 class Facts:
-    """The answers, arranged for the rules. With ``several_services``, cluster names may differ."""
+    """The members' status reports, indexed for the diagnosis rules.
+
+    With ``several_services``, clusters with different names are separate services, and no problem.
+    """
 
     def __init__(self, answers: Sequence[Answer], several_services: bool = False) -> None:
         self.answers, self.several_services = answers, several_services
@@ -50,10 +59,10 @@ class Facts:
             for row in report["departures"]
             if row["age"] < min([RESTART, *(one["age"] for one in self.failures.get(row["endpoint"], ()))])
         }
-        """The addresses whose last process has recently ended in good order."""
+        """The addresses whose last process has recently left or stopped gracefully."""
 
     def runs(self, address: str) -> bool:
-        """Return whether a process at this address has answered the command."""
+        """Return whether a process at this address has answered ``rapid status``."""
         failed = self.failed.get(address)
         return address in self.by_endpoint or (failed is not None and failed.failure is Failure.OLDER)
 

@@ -1,4 +1,4 @@
-"""Rules about clusters, quorums, and members that are outside the view."""
+"""Diagnosis rules for split clusters, lost quorums, and members that are outside the view."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from rapid._tools.agent.printable import natural
 from rapid.protocol.reasons import Cause
 
 FLAPS = 2
-"""So many failures of one address within ten minutes count as flapping."""
+"""The number of removals of one address within ten minutes that counts as flapping."""
 BEHIND_AFTER = 15.0
-"""Seconds after which a member without the newest view is behind. Views spread in less than one."""
+"""Seconds after which a member without the newest view is reported as behind. Views spread within 1 s."""
 
 _NEW_ID = "the cluster gets a new id: update each resource that checks fencing tokens."
 _ENDS = "Its process keeps ending without leaving. Read its log, and look for out-of-memory kills."

@@ -1,4 +1,4 @@
-"""Words the remedies that depend on how the members are set up."""
+"""Builds the advice of ``rapid status`` that depends on how the members are set up."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _WORD = r"[\w.:%/\[\]-]+"
 
 
 def advise_command(members: Sequence[Report], *arguments: str) -> str | None:
-    """Return a command for one of these members, and where to run it; None if none has an admin URL."""
+    """Return advice to run ``rapid ARGUMENTS`` against one of these members; None without an admin URL."""
     for report in members:
         url = re.fullmatch(_URL, report["admin"] or "")
         # peers choose these texts, and an operator pastes them into a shell
@@ -32,7 +32,7 @@ def advise_command(members: Sequence[Report], *arguments: str) -> str | None:
 
 
 def advise_new_cluster(survivors: Sequence[Report]) -> str:
-    """Return how survivors continue without the rest of their cluster."""
+    """Return instructions for forming a new cluster from the survivors of a lost one."""
     voters_first = sorted(survivors, key=lambda report: not report["votes"])
     founder = voters_first[0]
     restart = advise_restart(survivors, founder["endpoint"]) + ", and no bootstrap_expect or cluster_id"
@@ -47,7 +47,10 @@ def advise_new_cluster(survivors: Sequence[Report]) -> str:
 
 
 def advise_restart(members: Sequence[Report], seed: str) -> str:
-    """Return how members forget their cluster. One by one, or with its file, each would return to it."""
+    """Return instructions for restarting members so that they abandon their cluster and join ``seed``.
+
+    A member that restarted alone, or with its state file, would return to the old cluster.
+    """
     has_files = any(report["durable"] is not False for report in members)
     if len(members) == 1:
         steps = f"stop {name_some(members)}{', delete its state file,' * has_files} and start it"
@@ -57,6 +60,6 @@ def advise_restart(members: Sequence[Report], seed: str) -> str:
 
 
 def advise_lookup(report: Report) -> str:
-    """Return the first sentence of a remedy if a member cannot look its seeds up, and otherwise nothing."""
+    """Return advice to prepend to a remedy if the member's seed look-up fails; otherwise an empty string."""
     fails = has_cause(report, Cause.LOOKUP)
     return "A look-up of its seeds fails, so first check its name servers or its seed provider. " * fails

@@ -1,4 +1,4 @@
-"""Rules about members whose own process is late."""
+"""Diagnosis rules for stalled members: a held GIL, a suspended process or a slow disk."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _HELD_GIL_REMEDY = (
 
 
 def find_busy_members(facts: Facts) -> Iterator[Finding]:
-    """Repeat what observers know of a member that cannot answer for itself."""
+    """Yield a note for each member that did not answer, and that its observers report as running but busy."""
     rows = sorted((row for it in facts.reports for row in it["busy_peers"]), key=lambda row: row["seconds"])
     longest = {row["endpoint"]: row for row in rows if row["endpoint"] in facts.failed}
     for peer in sorted(longest, key=natural):

@@ -1,4 +1,4 @@
-"""Rules about the application: its health, its work and its locks."""
+"""Diagnosis rules for the application: its health, its exclusive work and its locks."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from rapid._tools.agent.inquiry import Report
 from rapid.protocol.reasons import Cause
 
 NOTED = 0.25
-"""The share of ``stuck_after`` from which a holder that keeps others waiting gets a note."""
+"""The fraction of ``stuck_after`` after which a lock holder that keeps others waiting gets a note."""
 
 
 def find_unready(facts: Facts) -> Iterator[Finding]:
@@ -84,7 +84,7 @@ def find_idle_items(facts: Facts) -> Iterator[Finding]:
 
 
 def find_stuck_locks(facts: Facts, stuck_after: float) -> Iterator[Finding]:
-    """Find the locks that are not passed on. A long queue alone shows only that a lock is busy."""
+    """Yield findings for locks that are held or awaited for too long. A long queue alone is no problem."""
     locks: dict[tuple[str, str, str], tuple[list[Report], list[Report]]] = defaultdict(lambda: ([], []))
     claims = [
         (side, lock | {"endpoint": report["endpoint"], "cluster_id": report["cluster_id"]})
@@ -117,7 +117,7 @@ def _list_claims(claims: list[Report]) -> str:
 
 
 def title(block: Report) -> str:
-    """Return the name under which people know a block of work."""
+    """Return the display name of a context of exclusive work."""
     name = str(block["name"])
     if name.startswith(LOCKS_PREFIX):
         return f"grantor of {name.removeprefix(LOCKS_PREFIX) or 'locks'}"
