@@ -186,7 +186,7 @@ def _flush() -> None:
 
 
 def _is_taken(stream: TextIO) -> bool:
-    """Whether the stream accepts more output now."""
+    """Return whether the stream is ready for a write without blocking."""
     try:
         return bool(select.select([], [stream], [], 0)[1])
     except (OSError, ValueError):

@@ -177,7 +177,7 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
 
 
 class _LastSeeds(argparse.Action):
-    """Stores an option that names seeds and, unlike ``--seed``, is not repeatable."""
+    """Stores a seed option such as ``--seed-dns``, and warns if it replaces an earlier value."""
 
     def __call__(
         self,
@@ -322,10 +322,11 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _use_batch_scheduling() -> None:
-    """Stop waking threads from preempting running ones, which lowers the cost of many agents on few cores.
+    """Use Linux's ``SCHED_BATCH``, so that a thread that wakes up does not preempt a running one.
 
-    Threads inherit the policy, so it is set before gRPC starts its own. A policy that the user chose stays.
-    docs/internals/performance.md has the measurements.
+    This lowers the cost of many agents on few cores. Threads inherit the policy, so it is set before gRPC
+    starts its threads. A policy that the user chose stays. docs/internals/performance.md has the
+    measurements.
     """
     if sys.platform == "linux":
         # a sandbox may forbid it, and musl does not support it: the agent is only slower then
@@ -335,7 +336,7 @@ def _use_batch_scheduling() -> None:
 
 
 def _load() -> None:
-    """Import the modules of a member before they are needed."""
+    """Import the member's runtime modules, then re-enable the garbage collector if it was disabled."""
     import_module("rapid._member.runtime.member_run")
     if not gc.isenabled():
         # the entry point disabled garbage collection; all objects so far are permanent and need no search

@@ -120,7 +120,7 @@ def _compare(args: argparse.Namespace) -> int:
 
 
 def _match_commits(before: Sequence[Run], after: Sequence[Run]) -> list[comparison.Pair]:
-    """Return the series that two commits have in common, and print what else sets the two sides apart."""
+    """Pair the benchmark series of two commits, and print the differences in their conditions."""
     for name, runs in (("before", before), ("after", after)):
         print(f"{name:<6}  commit {runs[-1].origin.code}; {_where(runs[-1])}")
     pairs = comparison.match_series(before, after)

@@ -328,7 +328,10 @@ def _warn_of_surroundings(args: argparse.Namespace) -> None:
 def _export(
     stack: ExitStack, args: argparse.Namespace, option: str, variants: Sequence[sweep.Variant]
 ) -> Export | None:
-    """Export the revision that an option names, if any. Raises RapidError if it lacks a varied setting."""
+    """Export the git revision that an option names, if any.
+
+    Raises RapidError if that revision lacks a setting that ``--vary`` changes.
+    """
     if (revision := getattr(args, option)) is None:
         return None
     exported = export(revision, Path(stack.enter_context(tempfile.TemporaryDirectory())), f"--{option}")
@@ -348,7 +351,10 @@ def _pair(testbed: Testbed, against: Export, store: Store) -> Baseline:
 def _choose_layout(
     args: argparse.Namespace, experiments: Sequence[str], nodes: int, machine: Machine
 ) -> Layout:
-    """Return the layout of one size. Raises RapidError if the options ask for one that is not possible."""
+    """Choose the members per process and the slowdown of timers for a cluster of ``nodes`` members.
+
+    Raises RapidError if the options ask for a layout that is not possible.
+    """
     obstacles = [
         *(["--inventory"] if args.inventory else []),
         *(name for name in experiments if name not in ANY_LAYOUT),

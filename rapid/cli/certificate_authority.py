@@ -29,7 +29,7 @@ from rapid.errors import RapidError
 CA_DAYS = 3650
 CA = "ca"
 _SKEW = timedelta(hours=1)
-"""Certificates are valid from this long ago, for machines whose clocks are behind."""
+"""The time by which certificates are backdated, for machines whose clocks are behind."""
 _LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
 _DNS_NAME = re.compile(rf"{_LABEL}(\.{_LABEL})*", re.IGNORECASE | re.ASCII)
 

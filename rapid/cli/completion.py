@@ -20,7 +20,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run the command; ``args.parser`` is that of all commands. The exit status is in its epilog."""
+    """Print the completion script for ``args.parser``, the parser of all commands. Return the exit status."""
     try:
         import shtab
     except ModuleNotFoundError as missing:

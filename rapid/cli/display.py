@@ -116,7 +116,7 @@ class Table(Display):
         self._agents = agents
 
     def rendered(self) -> RenderableType:
-        """Return the current contents."""
+        """Render the demo's phases, a cell for each process, and the number of processes with each view."""
         from rich.columns import Columns
         from rich.console import Group
         from rich.text import Text

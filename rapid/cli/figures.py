@@ -1,4 +1,4 @@
-"""Plots of the studies. matplotlib is only imported when one is requested."""
+"""Plots for the studies of ``rapid simulate``. matplotlib is imported only when a plot is requested."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ def load(rows: list[Load], file: Path) -> None:
 
 
 def _nan_if_missing(seconds: float | None) -> float:
-    """Return a value to plot. NaN leaves a gap."""
+    """Return the seconds, or NaN for None, which leaves a gap in the plot."""
     return nan if seconds is None else seconds
 
 

@@ -35,7 +35,10 @@ def main() -> None:
 
 
 def _serve() -> list[int]:
-    """In each child, return the descriptors of its request. In the server, return none after the last."""
+    """Fork a child for each request, until standard input ends.
+
+    Returns the request's descriptors in each child, and an empty list in the server.
+    """
     controls: dict[int, int] = {}
     signals, wakeup = socket.socketpair()
     with socket.socket(fileno=os.dup(0)) as requests, signals, wakeup:

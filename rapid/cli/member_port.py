@@ -1,4 +1,4 @@
-"""What the commands share that ask members on their own ports: addresses, TLS options and the transport."""
+"""Addresses, TLS options and the transport for the commands that query members on their own ports."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def parse_members(arguments: Iterable[str]) -> list[Endpoint]:
 
 @asynccontextmanager
 async def open_transport(tls: TLS | None) -> AsyncIterator[Transport]:
-    """Yield a transport that only asks."""
+    """Yield a client-only transport for status requests. It does not listen."""
     from rapid._member.transport.transport import Transport
     from rapid.settings import Settings
 

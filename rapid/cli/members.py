@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
 
 NAMED = 6
-"""The number of shards that the table names for each member and block."""
+"""The number of shards that the table names for each member and context."""
 _STATUS: dict[type[RapidError], int] = {remote.Refused: 1, remote.Unreachable: 3}
 _AS_REPORTED = (
     *("cluster_id", "version", "digest", "size", "leader", "endpoint", "state", "reason", "missing_voters"),
@@ -71,7 +71,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _show_from_member(args: argparse.Namespace, options: dict[str, str]) -> int:
-    # asking an agent needs neither
+    # imported here, because asking an agent does not need them
     import asyncio
 
     from rapid._tools.agent.sources import configured, print_warning
@@ -199,7 +199,7 @@ def _list_problems(view: remote.Answer) -> list[str]:
 
 
 def _title(block: remote.Answer) -> str:
-    # it loads asyncio, which a cluster without work can spare
+    # imported here, because it loads asyncio, which is not needed for a cluster without work
     from rapid._member.runtime.services.survey import LOCKS_PREFIX
 
     if block["name"].startswith(LOCKS_PREFIX):
@@ -208,6 +208,6 @@ def _title(block: remote.Answer) -> str:
 
 
 def _roles(member: dict[str, Any], view: remote.Answer) -> list[str]:
-    """Return the marks of a member: ``leader`` of the view, and ``self`` for the one that answers."""
+    """Return a member's roles: ``leader`` of the view, and ``self`` for the member that answered."""
     roles = {"leader": view.get("leader"), "self": view.get("endpoint")}
     return [role for role, endpoint in roles.items() if endpoint == member["endpoint"]]

@@ -86,7 +86,10 @@ def read_endpoints(data: bytes) -> list[Endpoint]:
 
 
 def as_json(configuration: Configuration, endpoints: Iterable[Endpoint], analysis: Expansion | None) -> str:
-    """Format one JSON object. Observers and subjects are K endpoints in ring order, none of a lone one."""
+    """Format the rings, and each endpoint's K observers and subjects in ring order, as one JSON object.
+
+    The only endpoint of a cluster has no observers or subjects.
+    """
     shown: dict[str, object] = {
         "rings": [[str(endpoint) for endpoint in ring.endpoints] for ring in configuration.rings],
         "observers": {str(e): [str(o) for o in configuration.observers(e)] for e in endpoints},
@@ -112,7 +115,7 @@ def as_text(configuration: Configuration, analysis: Expansion | None) -> str:
 
 
 def _tally(neighbours: tuple[Endpoint, ...]) -> str:
-    """List each neighbour once, in the order of its first ring."""
+    """Format observers or subjects, each once, with a count such as ``x2`` if on several rings."""
     rings: dict[Endpoint, int] = {}
     for neighbour in neighbours:
         rings[neighbour] = rings.get(neighbour, 0) + 1

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 T = TypeVar("T")
 QUIET = 2.0
-"""The seconds between two lines, when there is no terminal for a bar."""
+"""Seconds between two progress lines, when no progress bar can be shown."""
 
 
 def followed(results: Iterable[T], total: int, what: str) -> Iterator[T]:

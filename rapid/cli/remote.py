@@ -23,7 +23,7 @@ from rapid.overlay.member import Endpoint
 VARIABLE = "RAPID_ADMIN"
 TOKEN = "RAPID_ADMIN_TOKEN"
 ANSWER_TIMEOUT = 10.0
-"""Seconds to wait for information that the agent already has."""
+"""The timeout in seconds for a query, which needs no agreement among the members."""
 AGREEMENT_TIMEOUT = 60.0
 """Seconds to wait for commands on which members must agree, and for the next line of a stream."""
 EXIT_STATUS = (
@@ -53,7 +53,10 @@ class AgentClient:
         self.at, self._prefix, self._is_secure = at, prefix, is_secure
 
     def check_prefix(self) -> None:
-        """Require an admin endpoint at the URL. The path may end in a route, such as ``/members``."""
+        """Check that an admin endpoint is mounted at the URL's path, or raise :class:`Unreachable`.
+
+        If the path ends in a route, such as ``/members``, the route is removed from the prefix.
+        """
         given = self._prefix
         if not given:
             return

@@ -108,7 +108,7 @@ def _parse_grace(text: str) -> float:
 
 @printed_log()
 def run(args: argparse.Namespace) -> int:
-    """Return the exit status that the epilog describes."""
+    """Run the member and the command. The exit status is described in the epilog of ``rapid run``."""
     environment = dict(os.environ)  # before the import of gRPC adds to it
     command = args.program[1:] if args.program[:1] == ["--"] else args.program
     if os.name != "posix":
@@ -167,7 +167,7 @@ def run(args: argparse.Namespace) -> int:
 async def _serve(
     service: AgentService, runner: CommandRunner, joined: asyncio.Event, ignored: list[int]
 ) -> int:
-    """Run the member, and the commands from its first view on. They end before it leaves."""
+    """Run the member, and run its commands once it has joined. The commands end before the member leaves."""
     member = asyncio.create_task(service.run())
     try:
         # the agent ends its join at SIGHUP unless it finds that signal ignored

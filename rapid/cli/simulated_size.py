@@ -1,11 +1,11 @@
-"""Finds simulated sizes that cannot work. The simulator has no wire, so a cluster's limit does not apply."""
+"""Checks that a simulated cluster fits into memory. The size limit of real clusters does not apply."""
 
 from __future__ import annotations
 
 from rapid.errors import RapidError
 
 MEMBER_BYTES = 250
-"""Less memory than any simulated member takes."""
+"""A lower bound on the memory of one simulated member, in bytes."""
 
 
 def check_size(nodes: int) -> str | None:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from rapid._tools.agent.inquiry import Answer, Report
 
 CELL = 60
-"""The most characters in a cell of the table. The findings and the JSON have the rest."""
+"""The maximum number of characters in a table cell. The findings and the JSON have the full text."""
 HEADERS = ["MEMBER", "CLUSTER", "VIEW", "STATE", "RELEASE", "WORK", "CANNOT REACH", "REFUSES", "REASON"]
 
 
@@ -164,7 +164,7 @@ async def _examine(
 
 
 def as_json(answers: Sequence[Answer], findings: Sequence[Finding]) -> dict[str, Any]:
-    """Return everything that the members have said, and the findings."""
+    """Return the members' complete reports and the findings as a JSON object."""
     return {
         "t": time.time(),
         "release": __version__,
@@ -228,7 +228,7 @@ def _describe(answer: Answer) -> list[str]:
 
 
 def _describe_work(block: Report) -> str:
-    """Describe what runs on a member, such as ``tenants 2/8``."""
+    """Describe one context's work on a member, such as ``tenants 2/8``."""
     from rapid._tools.agent.diagnosis import title
 
     name, running = title(block), block["running"]
@@ -249,7 +249,7 @@ def _shorten(cell: str) -> str:
 
 
 def _wrap(label: str, text: str) -> list[str]:
-    """Fill the terminal's width. For a pipe each text is one line, so that grep finds it whole."""
+    """Wrap a labelled text to the terminal's width. For a pipe, return one line, so that grep finds it."""
     lines = [printable(text)]
     if sys.stdout.isatty():
         width = max(40, shutil.get_terminal_size().columns - 10)

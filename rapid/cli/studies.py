@@ -30,7 +30,7 @@ Measured = TypeVar("Measured")
 
 
 class Study(Protocol):
-    """A study consists of parts that can be measured independently, in any process."""
+    """A simulation experiment, split into parts that can be measured independently, in any process."""
 
     def parts(self) -> list[Any]: ...
 

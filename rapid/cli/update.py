@@ -68,7 +68,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def as_text(view: remote.Answer) -> str:
-    """Format the member that was updated, as it is now."""
+    """Format the updated member's metadata and vote as one line."""
     [member] = [member for member in view["members"] if member["endpoint"] == view["endpoint"]]
     now = [pair(key, value) for key, value in without_marks(member["metadata"]).items()]
     now.append("votes" if member["votes"] else "does not vote")

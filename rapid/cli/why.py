@@ -71,7 +71,7 @@ def as_text(answer: remote.Answer) -> str:
 
 
 def _admission(answer: remote.Answer) -> list[str]:
-    """Name the members that keep a joiner out: those that refuse it, and those that have not reported it."""
+    """Return lines on the members that block a joiner: by refusing it, or by not reporting it."""
     refusals = answer.get("refusals", [])
     lines = [f"{one['by']} refused it {one['age']:.0f} s ago: {one['reason']}" for one in refusals]
     if reporters := {alert["observer"] for alert in answer["alerts"] if alert["status"] == "up"}:

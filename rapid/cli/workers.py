@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def pool(processes: int) -> Iterator[ProcessPoolExecutor]:
-    """A pool of worker processes. It ends at once and without tracebacks when the block is interrupted."""
+    """Yield a process pool. An interruption terminates its workers immediately, without tracebacks."""
     ignored = (signal.SIGINT, signal.SIG_IGN)
     before = threading.excepthook
     try:
