@@ -39,7 +39,7 @@ _STATE_KEY = "rapid_cluster"
 """The key under which the lifespan of :mod:`rapid.integrations.fastapi` provides its member."""
 
 _recorders: WeakKeyDictionary[Feed, Recorder] = WeakKeyDictionary()
-"""One history for each member, however many applications show it."""
+"""The recorder of each member's history, shared by all ``Admin`` applications of that member."""
 
 
 class Admin:
@@ -77,7 +77,7 @@ class Admin:
             _find_recorder(cluster)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] == "lifespan":  # it is a server's whole application, and has nothing to start
+        if scope["type"] == "lifespan":  # Admin is the server's top-level application; it needs no setup
             for _ in ("startup", "shutdown"):
                 await send({"type": f"{(await receive())['type']}.complete"})
         elif scope["type"] == "http":
@@ -169,7 +169,7 @@ class AdminServer:
 
 
 class _Routes(routes.Admin):
-    """The agent's routes, on a member that somebody else starts and ends."""
+    """The admin endpoint's routes for a member that the application, not an agent, starts and stops."""
 
     # a server ends only after its last response, so an endless one would hold up the application's shutdown
     stream_seconds = 5.0

@@ -1,10 +1,11 @@
 """The library's log: the standard logger ``rapid``, or structlog's where the application has configured that.
 
-Handlers run on a separate thread, so that one that blocks or raises holds up nothing else, but in the context
-of the code that has logged. Without a logging configuration, only errors and problems of the application's
-work (:meth:`Log.report`) are printed.
+Handlers run on a separate thread, so that a handler that blocks or raises delays nothing else. They see the
+context variables of the code that logged. Without a logging configuration, only errors and problems of the
+application's work (:meth:`Log.report`) are printed.
 
-This module never imports structlog first, which would take a third of a member's start.
+This module imports structlog only after the application has: the import would take a third of a member's
+start-up time.
 """
 
 from __future__ import annotations
@@ -32,20 +33,20 @@ METHODS = {
     logging.WARNING: "warning",
     logging.ERROR: "error",
 }
-"""What structlog's loggers call the levels, whatever the application has named them."""
+"""The names of structlog's methods for each level. They stay the same if the application renames a level."""
 
 
 class Log:
-    """Takes an event and its fields, at the usual levels, from any thread. It never blocks, nor raises.
+    """Logs events with their fields, from any thread. It never blocks or raises.
 
-    ``exc_info`` is an exception.
+    The field ``exc_info``, if given, must be an exception object.
     """
 
     def __init__(self, limit: int = LIMIT) -> None:
         self.queued = True
-        """Whether handlers run on the log's thread. Otherwise they run at once, for tests."""
+        """Whether handlers run on the log's thread. Otherwise they run synchronously, for tests."""
         self.tap: Callable[[int, str, dict[str, Any]], bool] | None = None
-        """Sees each event first, for the timeline of a test, and returns whether it is emitted."""
+        """A hook for tests that receives each event first, and returns whether to emit it."""
         self._thread = LogThread(partial(_report_dropped, self), limit)
         self.flush = self._thread.flush
 
@@ -81,11 +82,11 @@ class Log:
         return self.tap is not None or _uses_structlog() or _has_receiver(LOGGER, logging.CRITICAL)
 
     def flushed(self) -> Future[None] | None:
-        """Return a future for the end of the queued records, or None when there is nothing to wait for."""
+        """Return a future that completes once the queued records are handled; None if there is no queue."""
         return self._thread.flushed() if self.queued and self._thread.is_running else None
 
     def relay(self, logger: logging.Logger, handle: Callable[[], None], level: int) -> None:
-        """Have a logger handle a record, on the log's thread if a handler could block."""
+        """Call ``handle`` to emit a logger's record, on the log's thread if a handler could block."""
         if _has_receiver(logger, level):
             self._submit(handle, level)
         elif logger.hasHandlers():  # otherwise the standard library would print the record
@@ -126,7 +127,7 @@ def _report_dropped(log: Log, records: int) -> None:
 
 
 def _has_receiver(source: logging.Logger, level: int) -> bool:
-    """Return whether a handler of the application would get a record of this level, or a filter of ours."""
+    """Return whether an application's handler, or a filter on ``LOGGER``, gets records of this level."""
     if source is LOGGER and source.filters:  # a filter may record the events that it sees
         return True
     logger: logging.Logger | None = source
@@ -145,7 +146,11 @@ def _uses_structlog() -> bool:
 
 
 def _is_enabled_in_structlog(level: int) -> bool:
-    """Ask a filtering logger, which can answer from structlog 25.1 on. Others filter on the log's thread."""
+    """Return whether structlog may log this level.
+
+    Only a filtering logger of structlog 25.1 or later can tell. Other loggers filter later, on the log's
+    thread.
+    """
     import structlog
 
     if level == logging.DEBUG < LOGGER.level:  # structlog passes all levels by default

@@ -1,4 +1,4 @@
-"""From a node's configurations to the views, and changes of views, of its application."""
+"""Translates a node's configurations and events into the views and changes that its application receives."""
 
 from __future__ import annotations
 
@@ -41,9 +41,9 @@ class ChangeTranslator:
         self.view: View | None = None
         """The newest view; None before the first."""
         self._configuration: Configuration | None = None
-        """The configuration of that view."""
+        """The configuration from which ``view`` was made."""
         self._resuming = False
-        """The next view does not follow from the last one."""
+        """Whether the member was evicted since its last view, so that the next view is reported as a gap."""
 
     def change(self, event: Event) -> Change | None:
         """Return the change for this event; None when the application is not notified of it."""
@@ -79,12 +79,12 @@ class ChangeTranslator:
             removed = (_as_known(removal, last) for removal in event.cut.removed if removal.endpoint in last)
             joined, updated = _unmark_all(event.cut.joined), _unmark_all(event.cut.updated)
             return ViewChange(view, joined, tuple(removed), updated)
-        # the whole of the very next view came, and not the cut that led to it
+        # the next configuration arrived in full, without the cut that led to it
         return view.since(before)
 
 
 def _as_known(removal: Removal, before: Configuration) -> Removal:
-    """Add the member's metadata and vote to a removal, which travels without them."""
+    """Add the member's metadata and vote to a removal, which is sent without them."""
     member = before.member(removal.endpoint)
     if member is None:
         return removal
@@ -111,13 +111,16 @@ def _find_offers(members: tuple[Member, ...]) -> dict[Endpoint, tuple[Offer, ...
 
 
 def _find_stated_level(members: tuple[Member, ...]) -> int:
-    """Return the lowest level in the metadata. After a downgrade, a durable member's node id claims more."""
+    """Return the lowest protocol level that the members state in their metadata.
+
+    A node id also implies a level, but a durable member keeps its node id after a downgrade.
+    """
     stated = {member.metadata.get(LEVEL_KEY) for member in members}
     return next((level for level in range(PROTOCOL_LEVEL) if str(level) in stated), PROTOCOL_LEVEL)
 
 
 def view_of(configuration: Configuration) -> View:
-    """Return the view of a configuration, with the library's marks moved out of the members' metadata."""
+    """Return the view of a configuration, with the library's own keys removed from the members' metadata."""
     offers: dict[Endpoint, tuple[Offer, ...]] = {}
     for found in filter(None, configuration.summarise_metadata(_find_offers)):
         offers |= found

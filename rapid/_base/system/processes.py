@@ -1,6 +1,6 @@
 """Command lines, pipes, signals and limits of processes.
 
-A *group* is a process with all that it has started. On Unix, the process must lead a process group.
+A *group* is a process with all its descendants. On Unix, the process must lead a process group.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 KILL: signal.Signals = getattr(signal, "SIGKILL", signal.SIGTERM)
 """The signal that ends a process unconditionally. On Windows SIGTERM does that."""
 _OPEN_MAX = 10240
-"""The descriptors that any macOS grants. It calls its hard limit infinite, but may refuse more."""
+"""A descriptor limit that every macOS accepts. macOS reports an infinite hard limit, but may refuse more."""
 
 
 def find_python() -> str:
-    """Return an interpreter. Where one is embedded, as in uWSGI, ``sys.executable`` names the server."""
+    """Return the path of a Python interpreter, even where ``sys.executable`` is a server such as uWSGI."""
     if os.path.basename(sys.executable).startswith(("python", "pypy")):
         return sys.executable
     return os.path.join(sys.exec_prefix, "bin", f"python3.{sys.version_info.minor}")
@@ -40,12 +40,12 @@ def split_command(line: str) -> list[str]:
 
 
 def name_shell() -> str:
-    """Return how a user runs a command in this system's shell."""
+    """Return the syntax for running a command in this system's shell, for error messages."""
     return 'cmd /c "COMMAND"' if sys.platform == "win32" else "sh -c 'COMMAND'"
 
 
 def prepare_command(arguments: Sequence[str]) -> list[str] | str:
-    """Return what ``Popen`` needs to start a program with these arguments."""
+    """Return the ``args`` for ``Popen``: a list, or a quoted command line for a Windows batch file."""
     command = list(arguments)
     if sys.platform == "win32":
         from shutil import which
@@ -76,7 +76,7 @@ def is_broken_pipe(error: BaseException | None) -> bool:
 
 
 def signal_group(pid: int, number: signal.Signals) -> None:
-    """Send a signal to a group, unless it has ended. On Windows, it kills the first process alone."""
+    """Signal a process and its descendants, unless they have ended. On Windows, kill only the process."""
     if sys.platform == "win32":
         with suppress(OSError):  # the error for an ended process depends on whether a handle is left
             os.kill(pid, number)
@@ -87,7 +87,7 @@ def signal_group(pid: int, number: signal.Signals) -> None:
 
 
 def kill_group(pid: int) -> None:
-    """Kill a group, unless it has ended."""
+    """Kill a process and its descendants, unless they have ended."""
     if sys.platform == "win32":
         _apply_to_tree(pid, lambda process: process.kill())
     else:
@@ -95,7 +95,7 @@ def kill_group(pid: int) -> None:
 
 
 def suspend_group(pid: int) -> None:
-    """Stop a group from running, unless it has ended."""
+    """Suspend a process and its descendants, unless they have ended."""
     if sys.platform == "win32":
         _apply_to_tree(pid, lambda process: process.suspend())
     else:
