@@ -20,7 +20,7 @@ __all__ = ["Finding", "diagnose", "examine", "title"]
 
 STUCK_AFTER = 30.0
 """Seconds after which a lock that others wait for counts as stuck."""
-PATIENCE = 10.0
+CONFIRMATION_PERIOD = 10.0
 """Seconds for which a symptom must last to be a problem, if a join, leave or restart may explain it."""
 FIRST_PAUSE = 0.5
 """Seconds before the second inquiry. Each further pause is twice as long."""
@@ -34,7 +34,7 @@ async def examine(
     seconds: float,
     *,
     stuck_after: float = STUCK_AFTER,
-    patience: float = PATIENCE,
+    patience: float = CONFIRMATION_PERIOD,
     several_services: bool = False,
 ) -> tuple[list[Answer], list[Finding]]:
     """Query the members until each finding is confirmed or gone; return the last answers and the findings.
