@@ -7,6 +7,8 @@ import re
 from collections.abc import Sequence
 from contextlib import closing
 
+from rapid.protocol.reasons import Cause, Reason, get_causes
+
 HELLO_TIMEOUT = 1.0
 """Seconds for the connection that finds out whether a peer speaks TLS."""
 CLOSED = (
@@ -36,7 +38,7 @@ _TLS_RECORDS = (b"\x15\x03", b"\x16\x03")
 
 def is_tls_mismatch(reason: str) -> bool:
     """Return whether the reason for a failed connection shows a running peer whose secret or TLS differs."""
-    return reason.startswith((_FAILED, _REJECTED, _ONLY_TLS))
+    return Cause.TLS in get_causes(reason)
 
 
 def is_closure(details: str) -> bool:
@@ -62,12 +64,15 @@ async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, 
     except (OSError, ImportError):  # also a timeout, or a Python without ssl
         return CLOSED_UNEXPLAINED
     if answer not in _TLS_RECORDS:
-        return f"{_FAILED}: it does not speak TLS" if answer and secure else CLOSED
+        return Reason(f"{_FAILED}: it does not speak TLS", Cause.TLS) if answer and secure else CLOSED
     if not secure:
-        return _ONLY_TLS
+        return Reason(_ONLY_TLS, Cause.TLS)
     if secret:
-        return f"{_REJECTED}; perhaps the secrets differ, and it does not accept the caller's first secret"
-    return f"{_REJECTED}; perhaps this member's certificate is not valid under its ca"
+        return Reason(
+            f"{_REJECTED}; perhaps the secrets differ, and it does not accept the caller's first secret",
+            Cause.TLS,
+        )
+    return Reason(f"{_REJECTED}; perhaps this member's certificate is not valid under its ca", Cause.TLS)
 
 
 async def _say_hello(addresses: Sequence[str], port: int) -> bytes:
@@ -105,16 +110,18 @@ def handshake_problem(details: str, *, secure: bool, secret: bool = False) -> st
     if not secure:
         return None
     if "wrong_version_number" in text:
-        return f"{_FAILED}: it does not speak TLS"
+        return Reason(f"{_FAILED}: it does not speak TLS", Cause.TLS)
     if unverified := re.search(_UNVERIFIED, details, re.IGNORECASE):
         if secret:
-            return f"{_FAILED}: the secrets differ, or it uses certificate files and no secret"
-        return f"{_FAILED}: {_explain_unverified((unverified['why'] or '').strip())}"
+            return Reason(
+                f"{_FAILED}: the secrets differ, or it uses certificate files and no secret", Cause.TLS
+            )
+        return Reason(f"{_FAILED}: {_explain_unverified((unverified['why'] or '').strip())}", Cause.TLS)
     if is_misnamed(details):
-        return f"{_FAILED}: its certificate does not name it"
+        return Reason(f"{_FAILED}: its certificate does not name it", Cause.TLS)
     # a handshake also times out with a suspended process
     if "handshake" in text and ("ssl" in text or "tsi_" in text) and not is_closure(details):
-        return f"{_FAILED}: {details}"
+        return Reason(f"{_FAILED}: {details}", Cause.TLS)
     return None
 
 
