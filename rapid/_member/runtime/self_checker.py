@@ -23,8 +23,8 @@ from rapid._member.transport.daemon_thread import on_daemon_thread
 if TYPE_CHECKING:
     from rapid._member.runtime.driver import Driver
 
-FIRST_PATIENCE = 5.0
-LONGEST_PATIENCE = 300.0
+FIRST_WAIT = 5.0
+LONGEST_WAIT = 300.0
 """The least and the most seconds to wait for a timed-out call of the check before another call is made. The
 time doubles with each call that never ends, so that few threads pile up."""
 
@@ -69,7 +69,7 @@ class SelfChecker:
         self._newest: _Call | None = None
         """The newest call of the check, while it is running."""
         self._running: dict[_Call, None] = {}
-        self._patience = FIRST_PATIENCE
+        self._patience = FIRST_WAIT
 
     def begin(self) -> None:
         """Begin a check. Each check schedules the next."""
@@ -90,7 +90,7 @@ class SelfChecker:
         if late is None:
             self._launch()
         elif self._began - late.began >= max(self._patience, check.timeout + check.hung_after):
-            self._patience = min(2 * self._patience, LONGEST_PATIENCE)
+            self._patience = min(2 * self._patience, LONGEST_WAIT)
             self._launch()
 
     def stop(self) -> None:
@@ -120,7 +120,7 @@ class SelfChecker:
         del self._running[call]
         if call is not self._newest:
             return
-        self._newest, self._patience = None, FIRST_PATIENCE
+        self._newest, self._patience = None, FIRST_WAIT
         if self._postponed is not None:
             self._postponed.cancel()
             self._resume()

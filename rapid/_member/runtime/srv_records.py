@@ -19,7 +19,7 @@ from dns.resolver import NXDOMAIN, Answer, NoAnswer, NoNameservers
 from rapid._member.transport import resolver as system
 from rapid.overlay.member import Endpoint
 
-FIRST_PATIENCE = 4.0
+FIRST_WAIT = 4.0
 """Seconds for which the look-up of a new SRV target waits for the system's resolver before it accepts another
 answer. A joiner waits 5 s for a name."""
 GRACE = 0.5
@@ -63,7 +63,7 @@ class SrvRecords:
         # a target of "." says that there is no such service
         targets = [Endpoint.checked(target, port) for _, _, target, port in records if target != "."]
         hosts = [target.host.lower() for target in targets]
-        self._targets = {host: self._targets.get(host) or _Target(FIRST_PATIENCE) for host in hosts}
+        self._targets = {host: self._targets.get(host) or _Target(FIRST_WAIT) for host in hosts}
         for target in self._targets.values():
             target.carried = []
         for extra in answer.response.additional:

@@ -54,9 +54,9 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, NodeId
     from rapid.protocol.node import Node
 
-JOIN_PATIENCE = 5.0
+EXPLAIN_JOIN_AFTER = 5.0
 """Seconds after which a member that has not joined yet logs the reason."""
-FOUNDING_PATIENCE = 10
+EXPLAIN_FOUNDING_AFTER = 10
 """The time after which the survivors of a cluster that has lost its voters log why no new one is founded, as
 a multiple of ``join_attempt_timeout``."""
 UNREACHABLE_AFTER = 8
@@ -135,7 +135,7 @@ class Watchdog:
     def await_join(self) -> None:
         """Start the timer after which the member logs why it has not joined."""
         if self._timer is not None:
-            self._join_timer = asyncio.get_running_loop().call_later(JOIN_PATIENCE, self._check_join)
+            self._join_timer = asyncio.get_running_loop().call_later(EXPLAIN_JOIN_AFTER, self._check_join)
 
     def stop(self) -> None:
         """End the timers, which would keep a closed member in memory."""
@@ -241,7 +241,10 @@ class Watchdog:
     def _check_founding(self) -> None:
         problem, now = self.node.founding_problem, clock()
         self._ended_at = inf if problem is None else min(self._ended_at, now)
-        if not problem or now < self._ended_at + FOUNDING_PATIENCE * self.node.settings.join_attempt_timeout:
+        if (
+            not problem
+            or now < self._ended_at + EXPLAIN_FOUNDING_AFTER * self.node.settings.join_attempt_timeout
+        ):
             problem = None
         elif problem != self.feed.conditions.founding_problem:
             self._lifecycle.no_founder(problem)
@@ -311,7 +314,7 @@ class Watchdog:
                 or (Cause.SEED_ABSENT in found and self.options.witness_wait is not None)
             )
             if not is_usual:  # the node warns after `join_warning`
-                self._lifecycle.still_joining(JOIN_PATIENCE, problem)
+                self._lifecycle.still_joining(EXPLAIN_JOIN_AFTER, problem)
 
     def check_peers(self) -> None:
         """Update the status with the members that are unreachable, or whose TLS does not match."""

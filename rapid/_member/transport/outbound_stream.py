@@ -14,7 +14,7 @@ from rapid._deprecated.wire import FRAME_TOO_LARGE
 from rapid._member.transport.capacity import Openings
 from rapid._member.transport.grpc_options import channel_options
 from rapid._member.transport.handshake import REFUSED, is_tls_mismatch
-from rapid._member.transport.resolver import LOOKUP_PATIENCE, Resolver, explain_delay, explained, is_address
+from rapid._member.transport.resolver import LOOKUP_TIMEOUTS, Resolver, explain_delay, explained, is_address
 from rapid._member.transport.streams import ENDED, METHOD, SERVER_METADATA, Stream, StreamHost
 from rapid.errors import IdentityError, WireError
 from rapid.overlay.member import Endpoint
@@ -150,7 +150,7 @@ class OutboundStream(Stream):
         timeout = max(CONNECT_TIMEOUT, settings.probe_interval)
         if self._failed_at is not None and (pause := self._failed_at + REOPEN - self._loop.time()) > 0:
             await asyncio.sleep(pause)
-        addresses = await resolve(self._host.resolver, self.endpoint.host, LOOKUP_PATIENCE * timeout)
+        addresses = await resolve(self._host.resolver, self.endpoint.host, LOOKUP_TIMEOUTS * timeout)
         self._addresses = addresses
         longest = stretch(CONNECT_TIMEOUT_BUSY, settings)
         if self._failed_at is not None and await self._host.listens(addresses, self.endpoint.port):

@@ -21,7 +21,7 @@ CACHED = 5.0
 """Seconds for which an answer is cached."""
 CACHE_LIMIT = 1024
 """The most names in the cache."""
-LOOKUP_PATIENCE = 3
+LOOKUP_TIMEOUTS = 3
 """How long a connection waits for its host name to resolve, as a multiple of the timeout for connecting. The
 C library loses 5 s at each name server that is down, and a new attempt would wait for the same lookup."""
 THREADS = 32

@@ -26,7 +26,7 @@ AT_ONCE = 256
 """The maximum number of members that are queried concurrently."""
 ADDRESSES_LIMIT = 20_000
 """The maximum number of addresses that one inquiry queries."""
-WRITE_PATIENCE = 3
+WRITE_TIMEOUT_FACTOR = 3
 """The factor on the timeout for a member that may be writing its state file. It answers between writes."""
 IN_VIEW = ("healthy", "quorum_lost", "leaving", "merging")
 """The states in which a member considers its view current."""
@@ -257,7 +257,9 @@ class _Inquiry:
                 Cause.BUSY in get_causes(problem.reason) and any(report["durable"] for report in reports)
             ):
                 raise
-        return await ask_member(self._transport, endpoint, WRITE_PATIENCE * self._seconds, members=members)
+        return await ask_member(
+            self._transport, endpoint, WRITE_TIMEOUT_FACTOR * self._seconds, members=members
+        )
 
     def _follow(self, addresses: Iterable[str], *, are_members: bool) -> None:
         for address in addresses:

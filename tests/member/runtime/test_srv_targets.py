@@ -56,7 +56,7 @@ async def test_one_kind_of_address_does_not_wait_for_the_other(registry, dropped
 
 
 async def test_a_slow_system_is_awaited_once_and_wins_when_it_answers(registry, names, monkeypatch):
-    monkeypatch.setattr(srv_records, "FIRST_PATIENCE", 0.05)
+    monkeypatch.setattr(srv_records, "FIRST_WAIT", 0.05)
     names.addresses["a.test"], names.held = ["10.0.0.2"], asyncio.Event()
     assert [await expand(registry) for _ in range(3)] == [BY_REGISTRY] * 3
     assert names.asked == ["a.test"]

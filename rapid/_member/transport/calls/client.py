@@ -31,7 +31,7 @@ from rapid._member.transport.calls.frames import (
 from rapid._member.transport.calls.service import Budget, Service
 from rapid._member.transport.grpc_options import call_channel_options
 from rapid._member.transport.outbound_stream import CONNECT_TIMEOUT, await_greeting, explain, resolve
-from rapid._member.transport.resolver import LOOKUP_PATIENCE
+from rapid._member.transport.resolver import LOOKUP_TIMEOUTS
 from rapid._member.transport.streams import CALLS_METHOD, ENDED
 from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, ServiceAbsent, WireError
 from rapid.overlay.member import Endpoint
@@ -250,7 +250,7 @@ class RemoteLink(Link):
         """
         transport = self.transport
         timeout = max(CONNECT_TIMEOUT, transport.settings.probe_interval)
-        addresses = await resolve(transport.resolver, self._peer.host, LOOKUP_PATIENCE * timeout)
+        addresses = await resolve(transport.resolver, self._peer.host, LOOKUP_TIMEOUTS * timeout)
         self._channel = transport.dial(self._peer, addresses, call_channel_options(timeout))
         metadata = ((SENDER, str(transport.me).encode()), (NODE_ID, bytes(self.node_id)), EXTENDED)
         addressee = ADDRESSEE, str(self._peer).encode()
