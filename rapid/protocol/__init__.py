@@ -11,8 +11,9 @@ From a missed probe to the next view
 
 Monitoring (section 4.1):
 
-1. ``Configuration.subjects`` says whom this member observes: its predecessor on each of the K rings.
-2. ``Monitor.wake`` probes these subjects. When one has missed enough probes, it returns a ``Faulty`` step.
+1. ``Configuration.subjects`` says whom this member observes: one neighbour on each of the K rings.
+2. ``Monitor.wake`` probes these subjects. When one has missed enough probes, it returns a ``Faulty`` step,
+   unless ``Delays.blames`` finds the network at fault.
 3. ``Membership.follow`` passes that step to ``Epoch.alert``, which makes an *alert*. After a short wait for
    further alerts, ``Epoch.wake`` counts the alert here and gossips it to the others.
 4. At every other member the alert passes ``Node.receive``, ``steps/member.py`` and ``Membership.on_gossip``,
@@ -27,7 +28,8 @@ Cut detection (section 4.2):
 
 Consensus (section 4.3):
 
-7. ``Agreement.propose`` calls ``Instance.propose``, which casts this member's vote in the fast round.
+7. ``Agreement.propose`` calls ``Instance.propose``, which casts this member's vote in the fast round. In a
+   large cluster it abstains if too many voters have failed for that round.
 8. ``Instance.add_vote`` decides the cut when more than three quarters of the voters have voted for it.
    Otherwise ``Agreement.wake`` calls ``Instance.coordinate``, which starts a round of classic Paxos.
 9. ``transitions.settle`` applies the decided cut, and ``transitions.install`` starts a new ``Epoch`` for the

@@ -219,7 +219,7 @@ class Membership:
                 self._context.outbox.send(endpoint, whole)
 
     def follow(self, steps: Sequence[Step], now: float) -> None:
-        """Carry out the monitor's steps: send probes, request health checks, and report faulty subjects."""
+        """Carry out the monitor's steps: probe, check health, pass misses to the pre-vote, and alert."""
         for step in steps:
             edge = step.edge
             if isinstance(step, ProbeSubject):

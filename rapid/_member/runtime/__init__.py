@@ -7,8 +7,8 @@ all removed, so callbacks run elsewhere.
 From a decided view to the application's callback
 -------------------------------------------------
 
-This continues the tour in :mod:`rapid.protocol`, where ``transitions.install`` has just put an ``Installed``
-event into the node's outbox. On the library's thread:
+This continues the tour in :mod:`rapid.protocol`, where ``transitions.take_view`` has just put an
+``Installed`` event into the node's outbox. On the library's thread:
 
 1. ``Driver._turn`` has passed a message or a timeout to the node. It now takes the outputs from
    ``Node.drain``, and ``Driver._do`` carries out each one: it saves the state, sends a message or reports an

@@ -1,8 +1,8 @@
-"""The keeper: one voter that collects the other voters' lease grants on behalf of all members.
+"""The keeper: normally the first voter, which collects the voters' lease grants on behalf of all members.
 
 If each member asked a majority of the voters itself, every renewal would take N² messages. So the members ask
 one keeper, which queries the voters once and answers all requests from those grants. The keeper has no
-lasting state and no authority of its own, so any voter can replace it, and several may run simultaneously.
+lasting state and no authority of its own, so any member can replace it, and several may run simultaneously.
 
 Reusing grants could extend a lease beyond the decision on the next view. So each answer states the *age* of
 the grants: the time from the keeper's query to the arrival of the request. The member shortens its lease by
