@@ -360,7 +360,7 @@ class Cluster:
             return CALLS.run(call)
 
     def _open(self, call: Start[Result]) -> Result:
-        """Run a coroutine that may open the member, after preparing the call loop and SIGTERM."""
+        """Run a coroutine that may bind or start the member, after preparing the event loop and SIGTERM."""
         self._require_caller()
         self._was_opened = True
         try:

@@ -46,7 +46,7 @@ class ThreadBlock:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Have all calls end, and wait until they have. Nothing happens in a forked child."""
+        """Exit the async context on its thread, and wait until its work has ended; a no-op after a fork."""
         try:
             failure = self._block.exit() if self._services.is_mine else None
         except (KeyboardInterrupt, SystemExit):

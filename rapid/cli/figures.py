@@ -53,7 +53,7 @@ def conflicts(rows: list[Conflicts], file: Path) -> None:
 
 
 def spectrum(rows: list[Spectrum], file: Path) -> None:
-    """Plot lambda/2K over the cluster size: the mean, the range, and the paper's bound."""
+    """Plot the observer graph's expansion (lambda/2K) by cluster size: mean, range and the paper's bound."""
     figure = _create_figure(6, 3.5)
     panel = figure.subplots()
     sizes, means = [row.nodes for row in rows], [row.mean for row in rows]

@@ -24,7 +24,7 @@ from rapid.cli.agent import FEWER_THREADS
 
 
 def main() -> None:
-    """Serve requests. Each child continues as the command ``rapid``."""
+    """Preload the agent's modules, and fork a ``rapid`` process for each request, so agents start fast."""
     gc.disable()
     os.environ.setdefault("GRPC_EXPERIMENTS", FEWER_THREADS)
     preload()

@@ -114,7 +114,7 @@ async def _ask(given: list[Endpoint], tls: TLS | None) -> Report:
 
 
 def _describe_view(report: Report) -> remote.Answer:
-    """Convert a member's report to an agent's answer. What the member has not reported is None."""
+    """Convert a member's status report to the admin endpoint's format of a view. Unknown fields are None."""
     unknown = dict.fromkeys(("node_id", "votes", "metadata"))
     return {
         **{key: report.get(key) for key in _AS_REPORTED},

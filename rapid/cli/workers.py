@@ -31,4 +31,4 @@ def pool(processes: int) -> Iterator[ProcessPoolExecutor]:
 
 
 def _ignore(_: object) -> None:
-    """Print no traceback."""
+    """Ignore a thread's uncaught exception, so that an interrupted process pool prints no traceback."""

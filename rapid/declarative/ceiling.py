@@ -23,7 +23,10 @@ MOST = 500_000
 
 @dataclass(frozen=True)
 class Ceiling:
-    """An upper bound on how much an objective could gain by changing the decisions that were kept fixed."""
+    """An upper bound on how much a placement's objective could gain by changing the fixed decisions.
+
+    A decision is one field whose value the solver chooses.
+    """
 
     gain: float
     """The largest possible improvement of the objective, ignoring all constraints."""

@@ -66,7 +66,10 @@ def write_values(snapshot: Snapshot, relations: Iterable[Relation]) -> dict[tupl
 
 
 class Choices:
-    """The candidate values of the decisions in a scope, as SQLite tables. Other decisions stay fixed."""
+    """The candidate values of the database fields that the solver may change, as SQLite tables.
+
+    Fields outside ``scope`` keep their values.
+    """
 
     def __init__(
         self,

@@ -103,6 +103,9 @@ class Database(ABC):
         return " AND ".join(f"{quoted(name)} {self.equals} ?" for name in table.key)
 
     def find_placed_columns(self, table: Table) -> list[str]:
-        """Return the ``controllable__`` columns of a table that have a foreign key to ``members``."""
+        """Return the columns in which the solver places rows on members.
+
+        They have the prefix ``controllable__`` and a foreign key to ``members``.
+        """
         keys = [key for key in table.foreign_keys if key.table.lower() == "members"]
         return sorted(key.column for key in keys if key.column.lower().startswith(PREFIX))

@@ -36,7 +36,7 @@ REMEMBERED_LIMIT = 4096
 
 
 class Capacity(NamedTuple):
-    """The limits of one member. Several members in a process compete for its file descriptors."""
+    """A member's limits on streams and connections. Members in one process share its file descriptors."""
 
     inbound: int
     """The most streams from peers."""

@@ -33,7 +33,7 @@ handshake."""
 
 
 class Files(Protocol):
-    """The paths of the files, and whether a client must present a certificate, too."""
+    """The paths of a member's TLS files, and whether a client must present a certificate, too."""
 
     @property
     def ca(self) -> Path: ...

@@ -51,7 +51,7 @@ class Credentials:
 
     @property
     def doubts(self) -> tuple[str, ...]:
-        """Warnings about the secrets in use."""
+        """Warnings about the shared TLS secrets in use, for example that one does not look random."""
         return self._newest.doubts
 
     def require_host(self, host: str) -> None:

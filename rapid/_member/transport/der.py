@@ -19,7 +19,10 @@ class Extension(NamedTuple):
 
 
 class Certificate(NamedTuple):
-    """The encoded subject and key, the validity in Unix times, and the extensions by their ids in hex."""
+    """The fields of an X.509 certificate: encoded subject and key, validity, and extensions.
+
+    ``start`` and ``end`` are Unix times. The extensions are keyed by their ids in hex.
+    """
 
     subject: bytes
     key: bytes

@@ -33,7 +33,7 @@ _EXHAUSTION = (errno.EMFILE, errno.ENFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS, e
 
 
 class Dialler(StreamHost, Protocol):
-    """The interface of a transport to the streams that it opens."""
+    """The transport's methods that an outbound stream uses to connect and to report its state."""
 
     openings: Openings
     resolver: Resolver

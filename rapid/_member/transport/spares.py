@@ -19,7 +19,10 @@ one miss. An earlier spare would add a connection to each late answer of a busy 
 
 
 class Spares:
-    """The spare streams of one transport, and the streams that spares have replaced."""
+    """Tells a dead connection from a dead peer, by repeating unanswered probes on a second, spare stream.
+
+    A spare that gets an answer first replaces the silent stream.
+    """
 
     def __init__(self, host: Dialler, clock: Callable[[], float]) -> None:
         self._host, self._clock = host, clock
@@ -30,7 +33,7 @@ class Spares:
         """The streams that spares have replaced. They stay open, as one may be sending a large message."""
 
     def on_probe(self, stream: OutboundStream, probe: bytes) -> None:
-        """Count a probe on a peer's current stream, and repeat it on a spare if that stream is silent."""
+        """Repeat a probe on a second (spare) stream if the peer's current stream has stopped answering."""
         if (spare := self._spares.get(stream.endpoint)) is not None:
             spare.put(probe)
         elif stream.is_open and self._is_silent(stream):
@@ -43,7 +46,10 @@ class Spares:
             spare.put(pad(probe, stream.largest_message))
 
     def on_answer(self, stream: OutboundStream, present: OutboundStream | None) -> bool:
-        """Record an answer on a stream, and return whether it is a spare that now replaces ``present``."""
+        """Record a probe's answer, and return whether its stream now replaces the peer's ``present`` one.
+
+        That happens when a spare, opened because ``present`` was silent, gets the first answer.
+        """
         stream.unanswered = 0
         spare = self._spares.pop(stream.endpoint, None) if self._spares else None
         if spare is None:
@@ -60,7 +66,7 @@ class Spares:
         return True
 
     def forget(self, stream: OutboundStream) -> bool:
-        """Forget a failed stream. Return True for a spare or replaced one, which needs no report."""
+        """Forget a failed stream. Return True if it was a peer's second stream, which needs no report."""
         for streams in (self._spares, self._replaced):
             if streams.get(stream.endpoint) is stream:
                 del streams[stream.endpoint]
@@ -68,7 +74,7 @@ class Spares:
         return False
 
     def close_unused(self, since: float) -> None:
-        """Close the spare and replaced streams on which no message was queued after ``since``."""
+        """Close the second streams to peers (spare or replaced) with no message queued after ``since``."""
         for stream in (*self._spares.values(), *self._replaced.values()):
             if stream.last_put < since:
                 self.forget(stream)

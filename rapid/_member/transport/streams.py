@@ -45,7 +45,7 @@ ENDED = (grpc.aio.AioRpcError, grpc.aio.UsageError, grpc.aio.InternalError, asyn
 
 
 class StreamHost(Protocol):
-    """The interface of a transport to its streams."""
+    """The transport's settings and methods that a stream uses to receive and deliver messages."""
 
     settings: Settings
     stats: Counter[str]
@@ -229,7 +229,7 @@ class Stream:
 
 
 class _MessageTimeout:
-    """Limits the time that an unfinished message may take."""
+    """Limits the time to receive a message that spans several frames, and each pause between them."""
 
     __slots__ = ("_until",)
 
@@ -247,7 +247,7 @@ class _MessageTimeout:
 
 
 class InboundStream(Stream):
-    """A stream that a peer has opened to this process. It is also the token for replies."""
+    """A stream that a peer has opened to this process. Pass it to ``Transport.reply`` to answer on it."""
 
     def __init__(self, host: StreamHost, context: grpc.aio.ServicerContext[bytes, bytes]) -> None:
         super().__init__(host)

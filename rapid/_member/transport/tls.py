@@ -149,7 +149,7 @@ class TLS:
 
 
 class Material:
-    """The certificates and the key at one time. It is no dataclass, so ``asdict(tls)`` does not show the key.
+    """A snapshot of a member's certificates and key. It is no dataclass, so ``asdict(tls)`` hides the key.
 
     Args:
         ca: The authorities' certificates.

@@ -98,7 +98,10 @@ Failed = Callable[[Endpoint, bool], None]
 
 
 class CallEndpoint(Protocol):
-    """The interface of :class:`rapid._member.transport.calls.Calls` to its transport."""
+    """The handler of request-response calls between members, as the transport sees it.
+
+    The transport passes it incoming call streams, counts its streams, and closes it.
+    """
 
     @property
     def inbound_streams(self) -> int: ...
@@ -210,7 +213,10 @@ class Transport:
 
     @property
     def slowest_refusal(self) -> float:
-        """The seconds for which a closed port may look like a silent host."""
+        """The longest time that a connection to a closed port takes to fail, in seconds.
+
+        Until then the port may look like a silent host.
+        """
         return SLOWEST_REFUSAL if self._virtual is None else 0.0
 
     def load_credentials(self) -> None:

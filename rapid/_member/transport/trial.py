@@ -38,7 +38,10 @@ os._exit(0)
 
 @lru_cache(4)  # a member checks rejected files again at each connection
 def ask_grpc(contents: tuple[bytes, bytes, bytes]) -> bool | str:
-    """Return whether a handshake succeeds with this authority, certificate and key, or why none was tried."""
+    """Try a gRPC handshake with this authority, certificate and key in a subprocess.
+
+    Return whether gRPC accepts the certificate chain, or the reason why the test could not run.
+    """
     subprocess, request = find_subprocess(), pickle.dumps(([str(entry) for entry in sys.path], contents))
     command = [find_python(), "-P", "-S", "-c", _PROGRAM]
     try:

@@ -15,7 +15,10 @@ from rapid._base.log import log
 
 
 def _find_originals(**modules: str) -> list[Any]:
-    """Return each factory from its private module, or the public one if a release of gRPC has moved it."""
+    """Return the factories of ``grpc.aio`` from their private modules, which tracing libraries don't patch.
+
+    Fall back to the public factory, with a warning, if a release of gRPC has moved one.
+    """
     found = {name: getattr(getattr(grpc.aio, module, None), name, None) for name, module in modules.items()}
     if missing := [f"grpc.aio.{modules[name]}.{name}" for name, factory in found.items() if factory is None]:
         reason = f"gRPC {grpc.__version__} lacks {', '.join(missing)}"

@@ -61,7 +61,7 @@ RESUME = "retry: 50\nevent: resume\ndata: {}\n\n"
 
 
 class AgentControl(Protocol):
-    """The methods of the member that the endpoint uses."""
+    """The queries and commands that the admin HTTP endpoint can run on its member."""
 
     @property
     def endpoint(self) -> Endpoint: ...

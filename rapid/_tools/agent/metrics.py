@@ -33,9 +33,10 @@ def exposition_of(cluster: Cluster, counts: Mapping[str, int]) -> Exposition | N
 
 
 def _find_tally(feed: Feed) -> ChangeCounts:
-    """Return the counters of a member's changes, and create them at the first call.
+    """Return the counters of a member's changes for its metrics, and create them at the first call.
 
-    They listen to the feed directly, because a subscription's event loop could end before the member.
+    They listen directly to ``feed``, the source of changes, because a subscription's event loop could end
+    before the member.
     """
     with feed.lock:
         if (tally := _tallies.get(feed)) is None:

@@ -10,7 +10,7 @@ from importlib.resources import files
 
 @cache
 def page(*, with_placement: bool) -> tuple[str, str]:
-    """Return the document and its content security policy, which allows only its own style and script.
+    """Return the admin web page as HTML, and a content security policy for its own style and script.
 
     Args:
         with_placement: Whether the page requests and shows the placement.

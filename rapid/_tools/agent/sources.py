@@ -155,7 +155,10 @@ def written_in(problem: Exception, arguments: Mapping[str, Any], file: str | Non
 
 
 def _trim_cluster_name(layers: list[list[_Entry]]) -> list[list[_Entry]]:
-    """Strip the spaces around the cluster name if ``trim_cluster_name`` is set, except in the file."""
+    """Strip the spaces around the cluster name if the option ``trim_cluster_name`` is set.
+
+    A name from the TOML file keeps its spaces, because it was quoted there.
+    """
     given = (entry for layer in layers for entry in layer if entry.field == "trim_cluster_name")
     choices = [choice.value for entry in given if (choice := _convert(entry, lambda _: None))]
     if choices[-1:] != [True]:

@@ -12,7 +12,10 @@ from rapid._tools.bench.tables import find_title, format_number
 
 
 def list_sentences(section: Section) -> list[str]:
-    """Return a sentence for each comparison, for each series that has none, and for each missing system."""
+    """Summarize an experiment's benchmark results in sentences, such as "With 100 members, ...".
+
+    There is one for each comparison, each series without a comparison, and each system that did not run.
+    """
     name, pairs = find_headline(section.conditions.experiment), list(pair_series(section))
     sentences = []
     for nodes in section.sizes():

@@ -41,7 +41,10 @@ _LETTERS = 62
 
 
 def plot_answer(section: Section) -> Iterator[Plot]:
-    """Yield the bootstrap time by size, and the sizes that members saw. Other experiments have neither."""
+    """Yield two plots of a bootstrap benchmark: time by cluster size, and the view sizes over time.
+
+    Yield nothing for other experiments.
+    """
     if section.conditions.experiment not in START:
         return
     if timed := _list_timed(section):

@@ -40,7 +40,10 @@ _SMALLEST = min(published.SIZES)
 
 @dataclass(frozen=True, slots=True)
 class Exhibit:
-    """A table with its header as the first row, and functions that draw its figures."""
+    """A table of results beside those of the Rapid paper, and functions that draw its figures.
+
+    The first row of ``table`` is the header.
+    """
 
     title: str
     text: str
@@ -49,7 +52,7 @@ class Exhibit:
 
 
 def list_exhibits(runs: Iterable[Run]) -> Iterator[Exhibit]:
-    """Yield the paper's exhibits for each commit, machine and layout that has runs to put beside them."""
+    """Yield tables and figures that compare these runs with the Rapid paper, by commit and machine."""
     described = None
     for section in sections(_select(runs), compare_commits=False):
         if not (cells := _list_measured(section)):
@@ -62,7 +65,10 @@ def list_exhibits(runs: Iterable[Run]) -> Iterator[Exhibit]:
 
 
 def _select(runs: Iterable[Run]) -> Iterator[Run]:
-    """Yield the runs of large clusters, and of the sizes at which a bootstrap was spread."""
+    """Yield the bootstrap and crash runs to compare with the Rapid paper: those of large clusters.
+
+    Smaller bootstraps count too, at sizes for which some run spread its joins over time.
+    """
     runs = [run for run in split_sequences(runs) if run.counts and run.moments and run.system != SIMULATED]
     spread = {run.nodes for run in runs if run.spread}
     for run in runs:
@@ -74,9 +80,9 @@ def _select(runs: Iterable[Run]) -> Iterator[Run]:
 
 
 def _as_series(run: Run) -> Run:
-    """Move the way in which a bootstrap started into its label, so that one table can show all ways.
+    """Relabel a cold or gradual bootstrap as a variant of the plain one, so that one table shows them all.
 
-    It loses the options that apply only after it.
+    The run keeps only the options of its layout: members per process, and the slowdown of timers.
     """
     notes = ["cold"] * (run.experiment == COLD) + [f"spread over {run.spread:g} s"] * bool(run.spread)
     return replace(
@@ -170,7 +176,7 @@ def _format_result(cell: Cell | None, name: str) -> str:
 
 
 def _list_traces(section: Section) -> Iterator[Callable[[], Plot]]:
-    """Yield a figure for each of the paper's sizes, or else for the largest."""
+    """Yield functions that plot view sizes over time, for each large cluster size or else the largest."""
     begin = BEGIN[section.conditions.experiment]
     for nodes in [size for size in section.sizes() if size >= _SMALLEST] or section.sizes()[-1:]:
         begun = ([run for run in cell.runs if run.at(begin)] for cell in section.cells if cell.nodes == nodes)

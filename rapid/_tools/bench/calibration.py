@@ -47,7 +47,7 @@ class Case:
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """The medians of all runs of one size."""
+    """The median times and CPU costs of the real runs of one size, to which the simulator is fitted."""
 
     nodes: int
     runs: int

@@ -32,7 +32,10 @@ class CapacityError(RapidError):
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """The bytes of memory, and the descriptors in all processes and in the one with the most."""
+    """The processes, bytes of memory and file descriptors that one benchmark run needs.
+
+    ``most_descriptors`` is the highest number in a single process.
+    """
 
     processes: int
     memory: float
@@ -65,7 +68,7 @@ def list_overloads(plans: Iterable[Plan], machine: Machine) -> list[str]:
 
 
 def estimate(peer: Peer, nodes: int, layout: Layout, victims: int = 0) -> Needs:
-    """Return what one cluster needs."""
+    """Estimate the processes, memory and file descriptors that a cluster of ``nodes`` members needs."""
     groups, cost = layout.divide(nodes, peer.voters, victims), peer.footprint
     memory = len(groups) * cost.process + nodes * (cost.member + nodes * cost.entry)
     each, harness = min(cost.descriptors, 2 * nodes), _PER_CHILD * len(groups)

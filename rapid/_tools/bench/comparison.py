@@ -32,7 +32,7 @@ COMPARE_HEADERS = (
 
 
 class Pair(NamedTuple):
-    """Two series to compare. A ratio is ``after`` divided by ``before``."""
+    """Two series of benchmark runs to compare. A ratio is ``after`` divided by ``before``."""
 
     before: Cell
     after: Cell
@@ -57,7 +57,10 @@ class Pair(NamedTuple):
         return format_change(*samples), str(ratio), ratio.verdict
 
     def find_bound(self, name: str) -> float | None:
-        """Return the least ratio, if all runs of ``after`` timed out, and later than ``before`` finished."""
+        """Return a lower bound of the time ratio ``after / before`` when all runs of ``after`` timed out.
+
+        Return None if some did not time out, or if the bound is below 1.
+        """
         finished = self.read(name)[0]
         if name not in DURATIONS or not self.after.waits or min(finished, default=0) <= 0:
             return None
@@ -66,13 +69,13 @@ class Pair(NamedTuple):
 
     @property
     def ran_in_turn(self) -> bool:
-        """Whether the same commands measured both. For a simulation that does not matter."""
+        """Whether the same benchmark commands measured both series, alternating. True for simulations."""
         before, after = ({run.origin.begun for run in cell.runs} for cell in self)
         return before == after or self.after.runs[0].is_simulated
 
     @property
     def _uses_all(self) -> bool:
-        """Whether too few runs would remain without the disturbed ones."""
+        """Whether to include runs that other programs disturbed, because too few would remain otherwise."""
         return any(cell.disturbed and len(cell.successful) - cell.disturbed < FEWEST_RUNS for cell in self)
 
     @property
@@ -108,7 +111,10 @@ def find_headline(experiment: str) -> str:
 
 
 def pair_series(section: Section) -> Iterator[Pair]:
-    """Pair each series with its baseline: the other commit, or else a variant, or else the first peer."""
+    """Pair each series of runs with the series that it is compared against, at each cluster size.
+
+    That baseline is the other commit, or else another variant of the settings, or else the first system.
+    """
     for nodes in section.sizes():
         cells = [cell for cell in section.cells if cell.nodes == nodes and cell.counted]
         for cell in cells:

@@ -52,13 +52,13 @@ class Deployment(Protocol):
         """Start a process where ``address`` is. Only a ``faulty`` process can lose packets later."""
 
     def release(self, agents: Sequence[AgentProcess]) -> float | None:
-        """Let the waiting processes join together. Return the time of the release, or None for now."""
+        """Let the waiting processes join together. Return the scheduled time, or None if immediate."""
 
     def send(self, agents: Sequence[AgentProcess], number: signal.Signals) -> float | None:
-        """Send a signal to the processes together. Return the time of the signal, or None for now."""
+        """Send a signal to the processes together. Return the scheduled time, or None if immediate."""
 
     def suspend(self, agents: Sequence[AgentProcess]) -> float | None:
-        """Stop the processes from running, together. Return the time of the stop, or None for now."""
+        """Suspend the processes together. Return the scheduled time, or None if immediate."""
 
     def measure(self, name: str, agents: Sequence[AgentProcess], *, memory: bool) -> Moment:
         """Measure these processes and their machines. Usage is keyed by ``agent.process.pid``."""

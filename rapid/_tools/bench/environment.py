@@ -18,7 +18,10 @@ _TUNING = re.compile(
 
 
 def list_ignored(*, keep_logs: bool) -> list[str]:
-    """Return the names of the variables that no member gets. They would configure only some of the peers."""
+    """Return the ``RAPID_*`` environment variables that are withheld from benchmark members.
+
+    They would configure only some of the compared systems.
+    """
     # the agent accepts any letter case, and spaces around a name
     own = (name for name in os.environ if trim(name).upper().startswith("RAPID_"))
     return sorted(name for name in own if not (keep_logs and name == LOG_LEVEL))

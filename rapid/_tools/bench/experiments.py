@@ -107,7 +107,10 @@ async def _bootstrap_first(trial: Trial, options: Options) -> None:
 
 
 async def _idle_later(trial: Trial, options: Options) -> None:
-    """Pause a second time, so that a short ``settle`` keeps the faster probes of a new view out of idle."""
+    """Wait another ``settle`` seconds, then measure the cost of the idle cluster.
+
+    The wait keeps the faster probes that follow a new view out of the measurement.
+    """
     await trial.wait(options["settle"], "settling")
     await idle(trial, options)
 
@@ -149,7 +152,7 @@ SEQUENCES = {
 
 
 def list_phases(experiment: str) -> Sequence[str]:
-    """Return the experiments of a sequence, or else the experiment itself."""
+    """Return the phases of a combined experiment such as ``lifecycle``, or else the experiment itself."""
     return SEQUENCES.get(experiment, (experiment,))
 
 

@@ -14,7 +14,7 @@ from rapid._tools.bench.trial import FOUNDER, JOINER, Trial
 
 
 class GroupTrial(Trial):
-    """A trial in which each agent is a process with a group of members."""
+    """A benchmark cluster in which each process runs several members, so that large clusters fit."""
 
     def __init__(self, deployment: Deployment, plan: Plan, limit: float, progress: Progress) -> None:
         super().__init__(deployment, plan, limit, progress)
@@ -63,7 +63,10 @@ class GroupTrial(Trial):
         await self._wait_for_size(size, self.members)
 
     async def _release(self, joiners: Sequence[AgentProcess]) -> None:
-        """Each member waits for its own delay, so that those of one process do not join together."""
+        """Let the joiner processes start, and wait until the longest join delay has passed.
+
+        Each member sleeps for its own delay, so that those of one process do not join together.
+        """
         self.deployment.release(joiners)
         await self.wait(max(self._delays), "spreading the joiners")
 

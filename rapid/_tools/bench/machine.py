@@ -39,7 +39,7 @@ class Machine:
 
 
 class Description(NamedTuple):
-    """The fields of a result's origin that describe the machine."""
+    """The hardware and operating system of a machine, as stored with benchmark results."""
 
     cpu: str
     cores: int

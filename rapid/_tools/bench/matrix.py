@@ -78,11 +78,17 @@ class Matrix:
 
     @property
     def _pace(self) -> float:
-        """The factor for the default pauses. It is the same for all variants, to keep them comparable."""
+        """The factor that lengthens the default pauses of a run to suit the longest ``probe_interval``.
+
+        It is the same for all variants of the settings, to keep them comparable.
+        """
         return float(max(1.0, *(variant.changes.get("probe_interval", 1.0) for variant in self.variants)))
 
     def _simulations(self, version: str) -> Iterator[Plan]:
-        """Simulate each phase alone, with the options of its sequence, so that both share a table."""
+        """Yield the plans of the simulated runs, one for each phase of a combined experiment.
+
+        Each keeps the combined experiment's options, so that it shares a table with the real runs.
+        """
         for experiment, nodes, number, variant in product(
             self.experiments, self.simulated, range(1, self.runs + 1), self.variants
         ):

@@ -40,7 +40,7 @@ class NamespaceHost(Namespace):
 
 
 class Direction(Protocol):
-    """:func:`inbound` or :func:`outbound`."""
+    """A function that returns a rule to drop packets to hosts (:func:`inbound`) or from them."""
 
     __name__: str
 

@@ -49,7 +49,9 @@ class Circumstances(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """One version in one call of ``rapid bench run``. ``libraries`` and the default ``settings`` are JSON.
+    """The code, machine and command that produced benchmark results, for one version in one invocation.
+
+    ``libraries`` and the default ``settings`` are JSON.
 
     ``code`` identifies the sources: the commit, plus a digest of uncommitted changes outside the docs. A
     package without a known commit has its version plus a digest of its sources.
@@ -86,7 +88,7 @@ class Origin:
 
     @property
     def pair(self) -> str:
-        """The two versions that ran in turn, or an empty text."""
+        """The text "BEFORE against AFTER" if two code versions were compared in turn; otherwise empty."""
         codes = (self.code, self.other_code) if self.side == AFTER else (self.other_code, self.code)
         return " against ".join(codes) if self.side else ""
 

@@ -39,7 +39,7 @@ def format_overview(found: Sequence[Section]) -> list[str]:
 
 
 def format_results(found: Sequence[Section]) -> str:
-    """Return the overview, the ratios and what simulations leave out, as paragraphs."""
+    """Format benchmark results as text: the overview table, the ratios, and the limits of simulations."""
     parts = ["\n".join(format_overview(found))]
     if ratios := tabulate_ratios(found):
         parts += ["\n".join(table(RATIO_HEADERS, ratios)), METHOD]

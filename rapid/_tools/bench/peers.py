@@ -89,7 +89,7 @@ class Peer:
 
     @property
     def has_groups(self) -> bool:
-        """Whether it has a program that runs several members, and can slow their timers."""
+        """Whether this library has a benchmark program with several members per process and slowed timers."""
         return bool(self.module) or self.folder.startswith(("memberlist", "kinship", "release"))
 
     @property
@@ -99,7 +99,7 @@ class Peer:
 
     @property
     def is_packaged(self) -> bool:
-        """Whether it can be built without a checkout."""
+        """Whether this library's benchmark program can be built from an installed package."""
         return bool(self.module) or (PROGRAMS / self.folder).is_dir()
 
     def build_command(self, into: Path = BUILT) -> list[str]:

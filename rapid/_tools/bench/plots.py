@@ -229,9 +229,10 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
 def trace_sizes(
     process: Process, zero: float, start: float, end: float, *, joins: bool
 ) -> tuple[list[float], list[int]]:
-    """Return a process's line from ``start`` to ``end`` or its death, in seconds from ``zero``.
+    """Return the times and view sizes of one process, for a plot from ``start`` to ``end`` or its death.
 
-    With ``joins``, the line is at 0 until the first view. Otherwise it begins there.
+    Times are in seconds from ``zero``. With ``joins``, the size is 0 until the first view. Otherwise the
+    points begin at that view.
     """
     last = end if process.killed is None else min(end, process.killed - zero)
     views = [(at - zero, size) for at, size in process.views if at - zero <= last]
@@ -242,7 +243,10 @@ def trace_sizes(
 
 
 def measure_length(run: Run, begin: str) -> float:
-    """Return the seconds from the event to the last new view, or to a later repair or timeout."""
+    """Return the seconds that a plot of a run must cover, from the moment named ``begin``.
+
+    The plot ends at the last new view, or at a later network repair or timeout.
+    """
     times = [at for process in run.members() for at, _ in process.views]
     times += [moment.at for moment in run.moments if moment.name in ("healed", "failed")]
     return max(0.01, max(times, default=0.0) - find_time(run, begin))

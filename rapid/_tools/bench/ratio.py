@@ -37,7 +37,10 @@ def format_change(before: Sequence[float], after: Sequence[float]) -> str:
 
 
 class Ratio(NamedTuple):
-    """One sample divided by another. Only positive samples have a ``value``, and few runs no ``interval``."""
+    """The ratio of two series of measurements, with its confidence interval and a verdict.
+
+    ``value`` is None unless the measurements are positive. ``interval`` is None if the runs are too few.
+    """
 
     value: float | None
     interval: tuple[float, float] | None
@@ -76,7 +79,10 @@ def format_bound(factor: float) -> str:
 
 
 def compare_ranks(before: Sequence[float], after: Sequence[float]) -> tuple[int, float]:
-    """Return by how much ``after`` outranks ``before``, and the p-value of Mann and Whitney, with ties."""
+    """Run the Mann-Whitney test, with ties, and return its rank statistic and p-value.
+
+    The statistic is positive if the values of ``after`` tend to be higher than those of ``before``.
+    """
     pooled, size = sorted([*before, *after]), len(after)
     # twice the distance from the middle rank, which is a whole number for tied values too
     ranks = {one: bisect_left(pooled, one) + bisect_right(pooled, one) - len(pooled) for one in pooled}

@@ -70,7 +70,9 @@ figcaption, .conditions { color: #555; font-size: 14px; }
 
 
 def write(store: Store, out: Path, *, compare_commits: bool) -> list[Path]:
-    """Write both files into a directory, and return them. Each figure is also a file in ``figures``.
+    """Write the benchmark report as ``index.html`` and ``summary.md`` into ``out``, and return both paths.
+
+    Each figure is also a file in ``figures``.
 
     Raises RapidError when nothing is stored.
     """
@@ -130,7 +132,7 @@ def _list_conditions(section: Section) -> str:
 
 
 def _answers(found: Sequence[Section]) -> list[tuple[Section, list[str]]]:
-    """Return the sections that have a result with their sentences, the bootstraps first."""
+    """Return each experiment's results with the sentences that summarize them, the bootstraps first."""
     ordered = sorted(found, key=lambda section: section.conditions.experiment not in START)
     return [(section, sentences) for section in ordered if (sentences := list_sentences(section))]
 

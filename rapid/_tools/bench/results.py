@@ -34,7 +34,7 @@ _NOTICEABLE = 0.1
 
 
 def bootstrap_times(run: Run) -> list[Time]:
-    """Return each member's time from the release to its first full view, or None if it had none."""
+    """Return each member's time from the signal to join to its first full view; None if it had none."""
     return _times_from(run, "released")
 
 

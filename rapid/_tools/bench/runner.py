@@ -38,7 +38,7 @@ STORED = "already stored"
 
 
 class Baseline(NamedTuple):
-    """The testbed and the stored session of the version that ``--against`` names."""
+    """The testbed and the stored session of the git revision that a benchmark compares against."""
 
     testbed: Testbed
     session: int
@@ -130,7 +130,7 @@ def _conditions(origin: Origin, plan: Plan) -> tuple[object, ...]:
 
 
 def _normalize(plan: Plan, origin: Origin) -> Plan:
-    """Return a plan as it is compared with stored ones: by the values in effect, however they were given."""
+    """Return a plan in canonical form, so that it equals a stored plan with the same effective settings."""
     variant = name_deviation(plan.variant, dict(plan.changes), read_defaults(origin, plan.system))
     return replace(plan, options=tuple(sorted(plan.options)), variant=variant, changes=())
 

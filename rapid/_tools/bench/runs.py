@@ -22,7 +22,7 @@ OWN_SYSTEMS = {*(peer.name for peer in PEERS if peer.module), *CAVEATS}
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process as it was stored."""
+    """A process of a stored benchmark run, with the times of its views and of the removals that it saw."""
 
     name: str
     role: str
@@ -54,7 +54,7 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A run as it was stored."""
+    """One execution of a benchmark experiment, with its measurements, as loaded from a results file."""
 
     origin: Origin
     experiment: str
@@ -80,12 +80,12 @@ class Run:
 
     @property
     def is_own(self) -> bool:
-        """Whether it measured the commit of its session, rather than another library or a release."""
+        """Whether the run measured this package's own code, rather than another library or a release."""
         return self.system in OWN_SYSTEMS
 
     @property
     def is_simulated(self) -> bool:
-        """Whether the harness ran it in virtual time, whatever its outcome."""
+        """Whether the run was a simulation in virtual time, whatever its outcome."""
         return self.system in CAVEATS
 
     def describe(self, *, with_version: bool = False) -> str:
@@ -106,17 +106,17 @@ class Run:
 
     @property
     def layout(self) -> Layout:
-        """How its members shared processes, and how much they were slowed."""
+        """The run's number of members per process, and the factor by which their timers were slowed."""
         return Layout.of(json.loads(self.options))
 
     @property
     def spread(self) -> float:
-        """The seconds over which its joiners began."""
+        """The seconds over which the run spread its members' joins; 0 if all joined together."""
         return float(json.loads(self.options).get("spread", 0.0))
 
     @property
     def counts(self) -> bool:
-        """Whether the run was neither missing nor interrupted."""
+        """Whether the run counts in the statistics: its outcome is a success or a failure."""
         return self.outcome in (OK, FAILED)
 
     @property

@@ -39,7 +39,10 @@ class Conditions:
         return {"code": commit, **self.circumstances.describe(), "options": options}
 
     def distinguish(self, everyone: Iterable[Conditions]) -> str:
-        """Return the conditions that set these apart from others with the same experiment and layout."""
+        """Return, as text, the conditions (such as machine or commit) that tell these runs from similar ones.
+
+        Similar runs are those in ``everyone`` with the same experiment and layout.
+        """
         alike = [set(other._itemize()) for other in everyone if other._case == self._case]
         return "; ".join(text for text in self._itemize() if any(text not in other for other in alike))
 
@@ -91,7 +94,7 @@ class Cell:
 
     @property
     def trouble(self) -> str:
-        """The failed, spoiled and disturbed runs as text; empty if there are none."""
+        """A note on the runs that failed, were invalid, or were disturbed by other programs; or empty."""
         failed = f"{self.failed} of {len(self.counted)} failed" * bool(self.failed)
         return ", ".join(
             filter(None, (failed, f"{self._spoiled} spoiled" * bool(self._spoiled), self.disturbance))
@@ -104,7 +107,7 @@ class Cell:
 
     @cached_property
     def values(self) -> list[Values]:
-        """The results of each run in ``used``, by quantity."""
+        """Each successful run's results, by quantity. Disturbed runs count only if there is no other."""
         return list(map(compute_values, self.used))
 
     @cached_property
@@ -114,7 +117,7 @@ class Cell:
 
     @cached_property
     def times(self) -> list[Time]:
-        """The times of all processes in the used runs, and in the failed ones."""
+        """Each process's time to reach the expected view, from the reported runs and the failed ones."""
         runs = (*self.used, *(run for run in self.runs if run.outcome == FAILED))
         return [time for run in runs for time in TIMES[run.experiment](run)]
 
@@ -139,14 +142,14 @@ class Cell:
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """One experiment under one set of conditions."""
+    """The benchmark results of one experiment under one set of conditions, such as machine and commit."""
 
     conditions: Conditions
     cells: list[Cell]
 
     @property
     def case(self) -> str:
-        """The experiment, and whether it is a warm bootstrap. A cold one has that in its name."""
+        """The experiment's name for titles, with "(warm)" for a bootstrap of already running processes."""
         experiment = self.conditions.experiment
         return f"{experiment} ({START[experiment]})" if experiment == "bootstrap" else experiment
 
@@ -213,7 +216,10 @@ def _unify_labels(runs: Sequence[Run]) -> Iterator[Run]:
 
 
 def _drop_copies(runs: Iterable[Run]) -> Iterator[Run]:
-    """Yield each simulation of a series once. Older files and simultaneous commands repeat their seeds."""
+    """Yield the runs without duplicate simulations, which have the same random seed and the same course.
+
+    Older results files and simultaneous commands repeat seeds.
+    """
     seen = set()
     for run in runs:
         course = run.seed or run.number, run.outcome, *(moment.at for moment in run.moments)
@@ -227,7 +233,7 @@ def _format_count(count: int, outcome: str) -> str:
 
 
 def tell_apart(found: Sequence[Section]) -> list[str]:
-    """Return the options of each section, and those of its other conditions that not all sections share."""
+    """Return a label for each section of results: its options, and the conditions that not all share."""
     texts = [section.conditions.describe() for section in found]
     shared = {name for name in texts[0] if len({each[name] for each in texts}) == 1} if texts else set()
     shown = (
@@ -237,7 +243,7 @@ def tell_apart(found: Sequence[Section]) -> list[str]:
 
 
 def list_caveats(cells: Iterable[Cell]) -> list[str]:
-    """Return the caveat of each simulated system among these series."""
+    """Return a note for each simulator among these results, which says what its model leaves out."""
     systems = (cell.runs[0].system for cell in cells)
     return list(dict.fromkeys(CAVEATS[system] for system in systems if system in CAVEATS))
 

@@ -22,7 +22,7 @@ _CRASH = 60.0
 
 
 def bootstrap(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
-    """As :func:`rapid._tools.bench.experiments.bootstrap`."""
+    """Simulate the bootstrap benchmark, in which all members join simultaneously."""
     world, moments = _formed(nodes, seed, options, settings)
     world.run(options["settle"])
     moments.append(_moment("settled", world))
@@ -30,12 +30,12 @@ def bootstrap(nodes: int, seed: int, options: Options, settings: Settings | None
 
 
 def crash(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
-    """As :func:`rapid._tools.bench.experiments.crash`: the machines stay up and refuse connections."""
+    """Simulate the crash benchmark: members die, and their machines refuse connections."""
     return _lose(nodes, seed, options, settings, silent=False)
 
 
 def freeze(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
-    """As :func:`rapid._tools.bench.experiments.freeze`: no connection is refused."""
+    """Simulate the freeze benchmark: members fall silent, and no connection is refused."""
     return _lose(nodes, seed, options, settings, silent=True)
 
 

@@ -43,7 +43,11 @@ class Process:
 
 @dataclass(frozen=True, slots=True)
 class HostRecord:
-    """A host of a run, with its clock's offset, the offset's error and its longest delay, in seconds."""
+    """A remote host of a benchmark run, with the accuracy of its timing, in seconds.
+
+    ``offset`` is its clock minus the controller's, within ``error``. ``late`` is the longest delay of a
+    scheduled action.
+    """
 
     name: str
     address: str
@@ -64,7 +68,7 @@ class Reported:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A planned run."""
+    """The specification of one benchmark run: the experiment, system, cluster size and settings."""
 
     experiment: str
     system: str
@@ -82,12 +86,12 @@ class Plan:
 
     @property
     def seed(self) -> int:
-        """The seed of its random choices."""
+        """The seed of the run's random choices."""
         return self.number + self.seed_offset
 
     @property
     def layout(self) -> Layout:
-        """How its members share processes, and how much they are slowed."""
+        """The run's number of members per process, and the factor by which their timers are slowed."""
         return Layout.of(dict(self.options))
 
     def __str__(self) -> str:
@@ -153,7 +157,7 @@ class Store:
                 statement = ""
 
     def session(self, origin: Origin) -> int:
-        """Store a new session, and return its id."""
+        """Store the code and machine of a benchmark invocation, and return the id that its runs refer to."""
         with self._db as db:
             return _insert(db, "sessions", asdict(origin))
 

@@ -24,7 +24,7 @@ INTRODUCTION = (
 
 
 def summary(sections: Sequence[Section]) -> tuple[Sequence[str], list[list[str]]]:
-    """Return the header, and a row for each section and size that has a result or a failure."""
+    """Return the header and rows of a table that ranks the systems for each experiment and cluster size."""
     rows = []
     for section, conditions in zip(sections, tell_apart(sections), strict=True):
         name = find_headline(section.conditions.experiment)
@@ -45,7 +45,7 @@ def summary(sections: Sequence[Section]) -> tuple[Sequence[str], list[list[str]]
 
 
 def _count_failures(cell: Cell, section: Section, sections: Sequence[Section]) -> tuple[int, int]:
-    """Count a series' failed and total runs under every ``--limit``, so that raising it hides no failure."""
+    """Count a series' failed and total runs under all timeouts, so that a longer one hides no failure."""
     alike = [
         other
         for one in sections

@@ -102,7 +102,10 @@ def require_valid(variants: Sequence[Variant], factors: Iterable[float]) -> None
 
 
 def _scale_watermarks(given: Changes) -> dict[str, int]:
-    """Return H and L in the defaults' proportion to a given K. The default H would not even fit a small K."""
+    """Return H and L, the report counts for stable and unstable subjects, scaled to a changed K (rings).
+
+    They keep the defaults' proportion to K, because the default H would exceed a small K.
+    """
     if "k" not in given:
         return {}
     k, usual = given["k"], Settings.lan()

@@ -41,7 +41,7 @@ TITLES = {
 
 
 def find_title(quantity: str) -> str:
-    """Return the title of a column. A script's quantity has none, since its identifier names its unit."""
+    """Return the column title of a measured quantity, or its identifier if it has no title."""
     return TITLES.get(quantity, quantity)
 
 
@@ -62,7 +62,7 @@ def spread(values: Sequence[float], digits: int = 3) -> str:
 
 
 def format_markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Return a table."""
+    """Format a header and rows as a Markdown table."""
     escaped = ([cell.replace("|", r"\|") for cell in row] for row in (header, *rows))
     head, *body = (f"| {' | '.join(row)} |" for row in escaped)
     return "\n".join([head, "|" + "---|" * len(header), *body])

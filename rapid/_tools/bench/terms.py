@@ -28,5 +28,5 @@ _TERMS = {
 
 
 def list_terms(text: str) -> dict[str, str]:
-    """Return the explanation of each term that occurs in a text."""
+    """Return the glossary of a benchmark report: the meaning of each known term that occurs in ``text``."""
     return {term: meaning for term, meaning in _TERMS.items() if term in text}

@@ -78,7 +78,7 @@ class LocalTestbed:
         return digest_sources(Path(package), since)
 
     def pair_with(self, export: Export) -> LocalTestbed:
-        """Return the testbed of a version that runs in turn with this one, and mark both origins."""
+        """Return a testbed for an exported commit, to compare with this one, and mark both as compared."""
         before = replace(_describe_export(self.origin, export), side=BEFORE, other_code=self.origin.code)
         self.origin = replace(self.origin, side=AFTER, other_code=export.commit)
         return LocalTestbed(before, self.missing, export.source, self._logs)

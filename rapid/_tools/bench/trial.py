@@ -31,7 +31,7 @@ FAULTY = "faulty"
 
 @dataclass(slots=True)
 class Participant:
-    """A process of the trial."""
+    """A process of a benchmark cluster, with its role and the times of its start and its kill."""
 
     agent: AgentProcess
     role: str
@@ -53,7 +53,9 @@ def removals(views: Iterable[Report]) -> Iterator[tuple[float, str]]:
 
 
 class Trial:
-    """One cluster of a peer, and the steps of experiments. Each step raises Overdue after ``limit`` seconds.
+    """The cluster of one benchmark run, with the steps of experiments, such as forming it and killing.
+
+    Each step raises Overdue after ``limit`` seconds.
 
     The ``deployment`` decides where the processes run.
     """
@@ -154,7 +156,7 @@ class Trial:
         await self._join(joiners)
 
     async def _wait_for_room(self) -> None:
-        """Wait until another process may start."""
+        """Wait until fewer processes are still starting than the deployment allows simultaneously."""
         starting = [agent for agent in self.members if not agent.is_ready]
         while len(starting) >= self.deployment.at_once:
             await self.deployment.fleet.until_each(
@@ -177,7 +179,7 @@ class Trial:
                 joiners[index - 1].release()
 
     async def _take_turns(self) -> AsyncIterator[int]:
-        """Yield the index of each member when its delay has passed, the founder's first."""
+        """Yield the index of each member when its turn to start has come, the founder's first."""
         begin = time.monotonic()
         for index in sorted(range(self.nodes), key=self._delays.__getitem__):
             await self.wait(begin + self._delays[index] - time.monotonic(), "until the next joiner")
@@ -227,7 +229,7 @@ class Trial:
         return options
 
     def strike(self) -> None:
-        """Mark the chosen joiner as faulty. Records the moment ``struck``."""
+        """Mark the member chosen for packet loss as faulty, and record the fault's start as ``struck``."""
         (victim,) = (each for each in self._participants if str(each.agent) == self._faulty)
         victim.role = FAULTY
         # a library may end the process that it finds cut off
@@ -252,7 +254,7 @@ class Trial:
         self.deployment.heal(self._faulty)
 
     def kill(self, agents: Sequence[AgentProcess]) -> None:
-        """Send SIGKILL to these members, at the last recorded moment."""
+        """Send SIGKILL to these members. The latest measurement gives the time of the kill."""
         self._end_together(agents, lambda: self.deployment.send(agents, KILL))
 
     def freeze(self, agents: Sequence[AgentProcess]) -> None:
@@ -300,7 +302,7 @@ class Trial:
         self._postpone_moment(at)
 
     def _postpone_moment(self, at: float | None) -> None:
-        """Date the last measurement to the instant for which the hosts have scheduled a release or kill."""
+        """Date the latest measurement to ``at``, when remote hosts will carry out a join or a kill."""
         if at is not None:
             self.moments[-1] = replace(self.moments[-1], at=at)
 

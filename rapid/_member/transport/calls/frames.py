@@ -271,7 +271,7 @@ class Inbox:
                     self._pieces = [frame[piece_at:at]]
 
     def _extend(self, call_id: int, piece: bytes) -> bytes | None:
-        """Add a piece to the payload under way, and return the payload once it is complete."""
+        """Add a piece to the large payload that is arriving, and return the payload once it is complete."""
         if call_id != self._id or not 0 < len(piece) <= self._missing:
             raise WireError("call")
         self._missing -= len(piece)

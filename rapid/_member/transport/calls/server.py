@@ -126,7 +126,7 @@ class _Reply(Message):
 
 
 class CallerStream:
-    """The stream of one caller."""
+    """Serves the call requests that one member sends on its stream, and sends the replies."""
 
     def __init__(self, server: CallServer, context: Any, sender: Endpoint, node_id: bytes) -> None:
         self._server = server

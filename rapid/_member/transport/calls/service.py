@@ -132,7 +132,7 @@ class Service:
             reply(REFUSED, encode_reason(f"the event loop of service {self.name!r} is closed"))
 
     def exchange(self, request_size: int, reply_size: int) -> None:
-        """Replace a request's size in the budget by that of its queued reply. Thread-safe."""
+        """Count a call's queued reply against the byte limit, in place of its request. Thread-safe."""
         with self._lock:
             self.budget.size += reply_size - request_size
 

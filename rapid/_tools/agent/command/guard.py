@@ -34,7 +34,10 @@ PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 
 
 class Guard:
-    """Starts the command, and returns from :meth:`run` once all its processes have ended."""
+    """Runs the command of ``rapid run`` from a separate process, and kills it before the lease expires.
+
+    :meth:`run` returns once all processes of the command have ended.
+    """
 
     def __init__(self, member: socket.socket) -> None:
         self._member: socket.socket | None = member

@@ -30,7 +30,10 @@ def create_member_parser(description: str) -> argparse.ArgumentParser:
 
 
 def begin(options: argparse.Namespace) -> None:
-    """Wait for the line of ``--wait``, and then obey ``--exit-with-stdin``."""
+    """Wait for the benchmark's start signal, a line on standard input, if ``--wait`` is given.
+
+    With ``--exit-with-stdin``, also start a thread that ends the process when standard input closes.
+    """
     if options.wait and not sys.stdin.readline():
         sys.exit("standard input ended before the line that starts the join")
     if options.exit_with_stdin:
@@ -73,7 +76,7 @@ async def wait_for_release(**description: object) -> None:
 
 
 async def wait_for_turn(options: argparse.Namespace, member: int) -> None:
-    """Wait for the time by which the member with this index joins later than the release, if any."""
+    """Sleep for this member's join delay, if the benchmark spreads the joins over time."""
     if options.delay:
         await asyncio.sleep(options.delay[member])
 

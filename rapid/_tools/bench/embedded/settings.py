@@ -38,6 +38,6 @@ def slow_settings(factor: float, patience: float, changes: Mapping[str, Any] | N
 
 
 def describe_member(settings: rapid.Settings) -> dict[str, object]:
-    """Return the fields of the event ``listening``, as the agent has them. JSON has no infinite number."""
+    """Return a member's settings and package directory for its ``listening`` event, as JSON values."""
     values = {name: "inf" if value == inf else value for name, value in asdict(settings).items()}
     return {"settings": values, "package": os.path.dirname(rapid.__file__)}

@@ -36,7 +36,10 @@ Files = dict[str, Path | str]
 
 @dataclass(slots=True)
 class Bundle:
-    """An archive, its unpacked ``size``, and the reason for each peer that it lacks."""
+    """The archive of software for the benchmark hosts, with its unpacked ``size``.
+
+    ``missing`` has the reason for each compared system that could not be included.
+    """
 
     file: Path
     size: int = 0
@@ -109,7 +112,7 @@ def _peer_files(folder: str, platform: Platform, scratch: Path) -> Files:
 
 
 def _launcher_files(name: str, text: str, platform: Platform, scratch: Path) -> Files:
-    """Return a launcher with the host's paths, and the Java files that it needs."""
+    """Return a compared system's start script, adapted to a remote host, and the Java files it needs."""
     files: Files = {}
     if not platform.has_java and re.search(r"\bjava\b", text):
         files |= _tree(_build_java(platform, scratch / "java"), "java")

@@ -59,7 +59,7 @@ class RemoteTestbed:
         self._install(self._connections.hosts)
 
     def prepare(self) -> None:
-        """Set up lost hosts again. Runs never go on with fewer hosts, which would mix two testbeds."""
+        """Reconnect and reinstall lost hosts before a run, because results on fewer hosts would differ."""
         try:
             if returned := self._connections.connect():
                 self._connections.assign_addresses()
@@ -181,7 +181,7 @@ def measure_capacity(inventory: Path) -> Capacity:
 
 
 def _describe_hosts(origin: Origin, connections: Connections) -> Origin:
-    """Return the origin with the hosts in place of this machine."""
+    """Return the description of a benchmark with the remote hosts' hardware in place of this machine's."""
     hosts, capacity = connections.hosts, connections.capacity
 
     def join(values: Iterator[str]) -> str:

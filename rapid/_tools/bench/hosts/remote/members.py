@@ -63,7 +63,7 @@ class Members:
         self._readers.append(reader)
 
     def release(self, keys: list[int], at: float | None) -> None:
-        """Send the line that the processes wait for, at this time or now."""
+        """Let these waiting processes join, by a line on their standard input, at the time ``at`` or now."""
         self._at(at, keys, self._release)
 
     def signal(self, keys: list[int], number: int, at: float | None) -> None:

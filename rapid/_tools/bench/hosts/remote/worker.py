@@ -37,7 +37,7 @@ _sending = threading.Lock()
 
 
 class Worker:
-    """The requests that a host serves."""
+    """Runs on a benchmark host and serves the controller's requests, such as starting processes."""
 
     def __init__(self) -> None:
         self.workspace: Workspace | None = None
