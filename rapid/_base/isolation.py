@@ -21,5 +21,5 @@ def find_sentry() -> Any:
 
 
 def isolate() -> AbstractContextManager[object]:
-    """Return a context manager in which Sentry has scopes of its own."""
+    """Return a context manager that keeps Sentry data set inside it, such as tags, out of later reports."""
     return _NOTHING if (sentry := find_sentry()) is None else sentry.isolation_scope()

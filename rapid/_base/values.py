@@ -15,8 +15,8 @@ _Value = TypeVar("_Value")
 def public_value(cls: _Class) -> _Class:
     """Let a frozen dataclass with slots load the pickles of earlier releases, and be subclassed.
 
-    Apply it above ``@dataclass``. With slots, the standard guards refer to a class that the decorator has
-    discarded, and raise ``TypeError`` for any attribute that is not a field.
+    Apply it above ``@dataclass``. It replaces the generated ``__setattr__`` and ``__delattr__``, which, with
+    slots, raise ``TypeError`` for any attribute that is not a field.
     """
     names = {field.name for field in fields(cls)}
 

@@ -109,7 +109,7 @@ def _load_subprocess() -> object:
 
 @contextmanager
 def own_thread() -> Iterator[None]:
-    """Mark the calling thread as the library's, and free the hub that a patched function creates on it."""
+    """Mark this thread as the library's during a ``with`` block, then free any gevent scheduler on it."""
     _own_threads.add(get_ident())
     try:
         yield

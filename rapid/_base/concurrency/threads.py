@@ -26,7 +26,7 @@ Result = TypeVar("Result")
 
 
 class Thread(Protocol):
-    """A thread that was started."""
+    """The handle of a started thread: the part of ``threading.Thread``'s interface that the library uses."""
 
     @property
     def native_id(self) -> int | None: ...

@@ -59,7 +59,7 @@ class Body:
         task.add_done_callback(self._report_orphan)
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> bool:
-        """Wait for the body's cancelled tasks. Suppress a cancellation that came only from the guard."""
+        """Wait for the lock body's cancelled tasks. Suppress a cancellation caused only by a lost lock."""
         assert self._running is not None, "it was entered"
         (guard, watch), self._running = self._running, None
         guard.leave(watch)

@@ -255,7 +255,10 @@ class Claims:
         self.changed.fire()
 
     def follow(self, view: View | None) -> None:
-        """Apply the next view, or None if it lacks this context's offer. A new tenure stops all holders."""
+        """Track this member's identity in the next view, and tell all lock holders to stop if it changes.
+
+        ``view`` is None if the view lacks this context's offer, which also stops the holders.
+        """
         me = view and view.member(self._services.endpoint)
         identity = (view.cluster_id, me.node_id.hex()) if view and me else None
         if identity != self._tenure.identity:

@@ -147,7 +147,10 @@ class _Peer:
 
 
 class Grantor:
-    """The lock server, for one run of its singleton. Each step of its tasks is guarded by the lease."""
+    """The lock server: polls the members for their requests, and grants locks while its lease is valid.
+
+    One instance serves one run of the singleton that elects the grantor.
+    """
 
     def __init__(self, views: Views) -> None:
         self._views, self._table = views, Table()

@@ -202,7 +202,10 @@ class Service(LockBlock):
                 await claims.close()
 
     async def _follow(self, changes: Changes, views: Views, offer: LockOffer) -> None:
-        """Pass each view to the offer and the grantor. Release it immediately, since views move no locks."""
+        """Pass each view to the context's offer and to the grantor.
+
+        A view moves no locks, so this immediately tells the lease client that no work has to stop for it.
+        """
         with suppress(StateError):  # the member has failed, and has logged why
             async for change in changes:
                 match change:

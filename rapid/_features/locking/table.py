@@ -44,7 +44,7 @@ class Table:
         self._is_open = False
 
     def open(self) -> None:
-        """Begin to grant, because all holders are known."""
+        """Start granting locks, first to the requests that arrived before all current holders were known."""
         early, self._early, self._is_open = self._early, {}, True
         for entry in early:
             self.add(entry)

@@ -116,7 +116,7 @@ class Exchange:
 
     @property
     def owes_count(self) -> bool:
-        """Whether some listener has yet to learn that it missed messages of an earlier context here."""
+        """Whether a listener has yet to learn that it missed messages from this member's earlier context."""
         return self._account.owes_count(self._services.view or ())
 
     def ends_without_loss(self, member: Member) -> bool:
@@ -124,7 +124,7 @@ class Exchange:
         return is_sender(member) and member.node_id not in self._unaware
 
     def follow_view(self) -> None:
-        """Greet the members that are new in the newest view, and forget those that are gone."""
+        """Announce this context to members that the newest view adds, and forget those that it removes."""
         view, me = self._services.view, self._services.endpoint
         if view is None or view is self._view or self._stopped:
             return
@@ -150,7 +150,7 @@ class Exchange:
         self.wake()
 
     def _announce_move(self) -> None:
-        """Tell the listeners that this member comes from another cluster, so that they call ``missed``."""
+        """Tell the listeners that this member comes from another cluster, so they report possible losses."""
         for peer in self.peers.values():
             if peer.present and peer.listens:
                 peer.needs_move_notice = peer.due = True
@@ -244,7 +244,7 @@ class Exchange:
             self._confirming = self._confirming or self._loop.call_later(CONFIRM_DELAY, self._confirm)
 
     def _confirm(self) -> None:
-        """Send confirmed batches now to all listeners that lack messages or have only early copies."""
+        """Ask each listener that has not confirmed all messages to do so now, by sending it a batch."""
         if self._confirming is not None:
             self._confirming.cancel()
             self._confirming = None
@@ -317,7 +317,10 @@ class Exchange:
         return peer.session == answer.session
 
     async def _audit(self, peer: Peer) -> bool:
-        """Ask a member outside the context how many messages it has published. Return whether it answered."""
+        """Ask a member that is not in this topic's context for its message count, to detect lost messages.
+
+        Return whether the member has answered.
+        """
         peer.due, at = False, peer.member.endpoint
         try:
             if count := await self._services.calls.request(

@@ -96,12 +96,12 @@ class Inbox:
         stream.is_final |= bool(batch.flags & FINAL)
 
     def accept_farewell(self, batch: Batch) -> None:
-        """Accept a ``FINAL`` batch whose sender has left the view, so that it causes no ``missed``."""
+        """Accept the final batch of a sender that has left the view, so that no false loss is reported."""
         if batch.flags & FINAL and (stream := self._streams.get(batch.origin)) is not None:
             self.accept(stream.sender, batch)
 
     def remove(self, gone: Removal) -> None:
-        """Report a possible loss for a removed member, unless it has confirmed its last message."""
+        """Report that a removed member's messages may be lost, unless its final batch has arrived."""
         if not self._find(gone.member).is_final:
             self.suspect(
                 gone.member, "has left without confirming its last message" if gone.left else "has failed"
@@ -116,7 +116,7 @@ class Inbox:
         self._add_gap(self._notices, reason)
 
     def forget_former(self, view: Container[Member]) -> None:
-        """Forget the oldest streams of senders that are not in the view."""
+        """Limit memory use by dropping the oldest records of senders that are no longer in the view."""
         if len(self._streams) > STREAMS_REMEMBERED:
             former = [key for key, one in self._streams.items() if one.sender not in view and one.is_idle]
             for key in former[:-STREAMS_REMEMBERED]:
@@ -127,7 +127,7 @@ class Inbox:
         return next(found, self._notices)
 
     def _make_room(self, size: int) -> None:
-        """Drop the longest queues until ``size`` more bytes fit, so a flood loses only its own messages."""
+        """Drop the senders' longest message queues until ``size`` more bytes fit, and record each loss."""
         while self._size and self._size + size > self._limit:
             stream = max(self._streams.values(), key=lambda stream: stream.size)
             self._size -= stream.size
@@ -149,7 +149,9 @@ class Inbox:
         return bool(stream.queue) and not self._is_stopped()
 
     async def _drain(self, stream: Stream) -> None:
-        """Deliver a queue, until a handler leaves a context variable or a cancellation on the task.
+        """Deliver one sender's queued messages; return early if a handler cancels or alters the shared task.
+
+        A handler alters the task by leaving a context variable changed.
 
         A task for each message would cost more than most handlers.
         """

@@ -48,7 +48,7 @@ _ALARM = struct.Struct("<16sH")
 
 
 class Watch:
-    """Detects lost messages by polling members that have been quiet, and raises and forwards alarms."""
+    """Detects lost messages by polling quiet members. Its *alarms* make all listeners poll every member."""
 
     def __init__(self, services: Services, service: str, exchange: Exchange, inbox: Inbox) -> None:
         self._services = services
@@ -110,7 +110,7 @@ class Watch:
         self._inbox.forget_former(self._services.view or ())
 
     def _is_stuck(self) -> bool:
-        """Return whether a listener lacks this member's messages, and has made no progress for a round."""
+        """Return whether a listener lacks this member's messages, and has confirmed none since last asked."""
         before, self._behind = self._behind, {peer: peer.position for peer in self._exchange.find_behind()}
         return any(before.get(peer) == at for peer, at in self._behind.items()) or self._exchange.owes_count
 

@@ -260,8 +260,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     async def _read_time(self) -> int:
         """Return the wall-clock time in microseconds, checked against other members.
 
-        Restart ``_owned_since`` if this owner has paused for so long that a second cluster may have run
-        ticks.
+        If this owner has paused for so long that a second cluster may have run ticks, treat its ownership as
+        starting now.
         """
         settings = self._cluster.settings
         calls, find_peers = self._services.calls, self._singleton.find_peers
@@ -279,10 +279,10 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         return is_own_claim and record.tick > now - self._max_lateness
 
     def _find_start(self, record: Progress, now: int) -> int:
-        """Return the time after which to look for due ticks: normally the record's position.
+        """Return the time after which to look for due ticks: normally the time that the schedule has reached.
 
-        If that is in the future, a wrong clock has written it, or this clock was set back. The result is then
-        the time at which this was noticed, and the record's spans say which ticks have never started.
+        If the record puts that time in the future, a wrong clock has written it, or this clock was set back.
+        The result is then the time at which this member noticed the difference.
         """
         if (lead := record.position - now) <= CLOCK_TOLERANCE:
             self._behind_since = None
@@ -380,7 +380,10 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             return
 
     async def _compare(self, record: Progress) -> None:
-        """Ask the owner and warn if it has another job or rule. The record alone may be out of date."""
+        """Warn if the schedule's owner has a different job or timing rule from this member.
+
+        The owner is asked directly, because the schedule's stored record may be out of date.
+        """
         if record.version < VERSION or (record.job, record.rule) == (self._job.name, self._ticks.rule):
             self._show_problem("conflict", None)
             self._compared = self._reported = None

@@ -28,7 +28,10 @@ class NotNeededError(api.RendezvousGracefulExitError, api.RendezvousClosedError)
 
 
 class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent when types are checked
-    """The handler of one torchrun agent; see ``docs/guides/torchrun.md``."""
+    """PyTorch's ``RendezvousHandler`` for one torchrun agent: forms training groups from a Rapid cluster.
+
+    See ``docs/guides/torchrun.md``.
+    """
 
     use_agent_store = True
 

@@ -112,7 +112,7 @@ class Rounds:
                 await asyncio.sleep(POLL)
 
     async def leave(self, *, abort: bool) -> None:
-        """Leave the cluster. A node of the running group closes the job first; an evicted one may not."""
+        """Leave the cluster. If this node is still in the running group, first end the job on all nodes."""
         try:
             if self._group and not self.is_closed and self._is_entitled(self._group):
                 await self.close(abort=abort)
@@ -200,7 +200,11 @@ class Rounds:
         return len(set(group.nodes) - present if self._is_entitled(group) else group.nodes)
 
     def _is_entitled(self, group: Group) -> bool:
-        """Return whether this node has its lease, and has been neither evicted nor merged since the round."""
+        """Return whether this node may still act for ``group``.
+
+        It must have a valid lease, and have been neither evicted nor moved to another cluster since the group
+        was formed.
+        """
         return self.cluster.lease.valid and self._entry[ROUND] == group.name
 
 

@@ -126,9 +126,10 @@ class ByRing(Generic[Key]):
         self._identity: str | None = None
 
     def fix_identity(self, *samples: View) -> str | None:
-        """Record and return the hash ring's ``identity``, which the offer announces and which may not change.
+        """Record and return the hash ring's ``identity``, the name by which members compare their rings.
 
-        The identity comes from the first sample view for which the application's function returns a ring.
+        The offer announces the identity, which may not change afterwards. It comes from the first sample view
+        for which the application's function returns a ring.
         """
         for view in samples:
             with suppress(Exception):  # a function that fails for a real view ends the context then

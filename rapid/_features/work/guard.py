@@ -161,7 +161,7 @@ class Guard:
         return [self.expect_end(task) for task in self.list_work()]
 
     def end_tasks(self) -> list[asyncio.Future[None]]:
-        """Cancel the background tasks that may not outlive the functions, and return :meth:`expect_work`.
+        """Cancel the background tasks that must end with the work; return futures for the unfinished tasks.
 
         Call this after the functions have ended.
         """
@@ -192,7 +192,10 @@ class Guard:
                 self._owner.report_stray(task, watch.created_at)
 
     def give_up(self, waited: float) -> None:
-        """Stop waiting for cancelled tasks, report them, and close. Those tasks may still only clean up."""
+        """Stop waiting for cancelled tasks that have not ended, report them, and close the guard.
+
+        The tasks are cancelled again whenever they do anything but clean up.
+        """
         due = [watch for watch in self._others.values() if watch.must_end and not watch.is_clean_up]
         for watch in (*self._work.values(), *due):
             if not watch.task.done():
@@ -298,7 +301,10 @@ class Guard:
             self.report_overrun()
 
     def review_first_step(self) -> None:
-        """Check for an overrun after the step that called :meth:`enter`, which :meth:`review` did not see."""
+        """Cancel the work and report an overrun if the lease has expired during a function's first step.
+
+        That step began before :meth:`enter`, so the usual check after each step, :meth:`review`, misses it.
+        """
         if self._work and not (self.is_over or self._lease.valid):
             self._lapse()
             self.report_overrun()
@@ -331,7 +337,7 @@ class Guard:
         steps.tap(task, self)
 
     def _adopt(self, watch: Watch) -> None:
-        """Count a background task as cancelled work, which the owner waits for, and resume it if paused."""
+        """Count a cancelled background task as exclusive work, whose end is awaited. Resume it if paused."""
         self._work[watch.task] = self._others.pop(watch.task)
         watch.is_cancelled = True
         self._release(watch)
@@ -372,7 +378,10 @@ class Guard:
         return not self.marks_timers or self._is_stopped or self._has_lapsed
 
     def _is_late(self, context: Context) -> bool:
-        """Return whether a task created after the functions have ended is attributed to the work."""
+        """Return whether a task created after the exclusive work has ended still belongs to that work.
+
+        ``context`` has the context variables of the new task.
+        """
         return self._has_late_tasks and (not self.marks_timers or self in context.get(steps.timers, ()))
 
     def _get_leftovers(self) -> Leftovers:

@@ -114,8 +114,9 @@ class Job(Generic[Key]):
     def handoff(self) -> float:
         """Seconds for which a member may keep an item after a view has moved it to another member.
 
-        This is H in docs/internals/ownership.md. It includes a reserve of T (1 + d) that the functions cannot
-        use: if further views follow, the rule **Hand-off** needs that much time to remain.
+        They cover draining and saving, plus a reserve of one lease duration with its clock drift. The
+        application's functions cannot use the reserve: a hand-off needs it to stay safe if further views
+        follow. See H in docs/internals/ownership.md.
         """
         if not self.stateful and self.drain is None:
             return 0.0

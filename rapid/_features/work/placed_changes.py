@@ -30,7 +30,7 @@ Place = Callable[[View], Awaitable[Mapping[Key, str | Endpoint | None]]]
 
 
 class PlacedChanges(Generic[Key]):
-    """Wraps :class:`rapid.Changes`, and yields each view only after ``place`` has computed its ``table``.
+    """Iterates over membership changes, and delays each view until ``place`` has assigned the shards.
 
     The views keep their order. Other changes are returned at once, and the end of a membership drops the
     waiting views. An outdated view whose placement fails or hangs is returned with no owners, so that it

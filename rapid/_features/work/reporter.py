@@ -49,11 +49,11 @@ class Reporter:
         self._messages: Counter[str] = Counter()
 
     def start(self) -> None:
-        """Begin the periodic checks."""
+        """Start checking periodically for problems of the work context, such as a hung event loop."""
         self._services.call_later(self._interval, self._ping)
 
     def stop(self) -> None:
-        """End the periodic checks."""
+        """Stop checking the work context for problems, and remove any hang from the member's status."""
         self._stopped = True
         self._report_flood()
         # on the library's thread, so that it follows a check that is under way
@@ -204,7 +204,7 @@ class Reporter:
             )
 
     def _is_first(self, reason: str) -> bool:
-        """Record a reason, and return whether this is its first occurrence since the last check."""
+        """Record the reason for a problem, and return whether it is new since the last periodic check."""
         is_new = reason not in self._reasons
         self._reasons.add(reason)
         return is_new
@@ -302,7 +302,7 @@ class Reporter:
             )
 
     def _lasts(self, problem: str, present: bool, grace: float) -> bool:
-        """Track for how many checks a problem has been present, and return True once, after ``grace``."""
+        """Return True once, at the periodic check at which a problem has lasted for its ``grace`` period."""
         checks = self._lasting[problem] = self._lasting.get(problem, 0) + 1 if present else 0
         return checks == round(grace * CHECK_INTERVAL / self._interval)
 

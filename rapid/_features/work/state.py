@@ -37,7 +37,9 @@ REMOVED_KEPT = 10_000
 
 
 class BlockState(Generic[Key]):
-    """The state that the parts of a running context share. It belongs to the event loop that creates it.
+    """The current view, owned items, lease and offer of one running context of shards or a singleton.
+
+    The state belongs to the event loop that creates it.
 
     ``ownership`` alone decides when an item may begin and when its lease ends. A singleton that is not
     exclusive gets a lease that never expires.
@@ -167,7 +169,10 @@ class BlockState(Generic[Key]):
         return [_process(one) for endpoint in former if endpoint and (one := view.member(endpoint))]
 
     def _remember(self, table: Table[Key]) -> None:
-        """Record the outgoing assignment table and its deleted items, which callers still need."""
+        """Save the current item owners before ``table`` replaces them, and record the items that it drops.
+
+        Calls need both, to find an item's former owners and to recognize a deleted item.
+        """
         if table is self.table or table == self.table:
             return
         self.earlier_tables.appendleft(self.table)
@@ -175,7 +180,10 @@ class BlockState(Generic[Key]):
         self.removed = dict.fromkeys(known[-REMOVED_KEPT:])
 
     def lose_all(self, lose: Callable[[list[Key], Loss], None]) -> None:
-        """Give up all items. While this member is in a view, they keep their time for a hand-off."""
+        """Give up all items, and pass them to ``lose``.
+
+        The items get time for a hand-off only while this member is in a view.
+        """
         with self.lock:
             lost = self.ownership.lose_all(0.0 if self.view is None else self._granted)
             lose(lost, self.ownership.loss)
@@ -214,7 +222,10 @@ class BlockState(Generic[Key]):
     # the offer
 
     def announce(self) -> Future[View]:
-        """Publish or withdraw the offer. An inactive offer stays only if it announces a hand-off time."""
+        """Publish the context's offer in the member's metadata, or withdraw it if the context takes no work.
+
+        An inactive offer stays published if it tells the others how long a hand-off may take.
+        """
         offer = self.offer
         assert offer is not None, "only exclusive work is announced"
         stays = (offer.active or offer.handoff > 0) and not (self.hung and self.job.move_when_hung)

@@ -50,7 +50,10 @@ _ANYIO_BACKEND = "anyio._backends._asyncio"
 
 
 class StepGuard(Protocol):
-    """The hooks that run around each step of the tasks whose context variables name this guard."""
+    """The hooks that run before and after each step of a task, so that its lease can be enforced.
+
+    A guard applies to the tasks whose context variables name it.
+    """
 
     is_closed: bool
     is_gone: bool
@@ -61,7 +64,7 @@ class StepGuard(Protocol):
     """Whether the timers that the guarded work sets record this guard in :data:`timers`."""
 
     def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
-        """Register a task with the guard, and return whether its steps must pass the guard."""
+        """Register a task with the guard, and return whether the guard must check each of its steps."""
 
     def admit(self, task: Task, step: Step) -> bool:
         """Return whether a task's step may run now. If not, the guard must call ``step.retry()`` later."""
@@ -73,7 +76,7 @@ class StepGuard(Protocol):
         """Handle ``task.cancel()`` on a task passed to :func:`tap`. ``cancel`` does the real cancellation."""
 
     def run_cancelling(self, function: Callable[..., Result], *args: Any) -> Result:
-        """Call a function with ``is_cancelling`` set."""
+        """Call a function, and treat the tasks that it cancels as part of the cancelled exclusive work."""
 
     @property
     def allows_eager_start(self) -> bool: ...
@@ -98,7 +101,7 @@ def drop_guard(guard: StepGuard) -> None:
 
 @contextmanager
 def unguarded() -> Iterator[None]:
-    """Hide the caller's guards, so that tasks created meanwhile do not count as the caller's work."""
+    """Exempt the tasks that a ``with`` block creates from the lease checks of the caller's exclusive work."""
     token = guards.set(())
     try:
         yield
@@ -217,7 +220,7 @@ class _Gate:
         return task
 
     async def _check(self, probe: _Probe) -> None:
-        """Test that this event loop runs tasks as the guards assume, and set ``problem`` if it does not."""
+        """Test that this event loop lets the library intercept task steps, and set ``problem`` if not."""
         task, before = asyncio.current_task(), probe.steps
         future: Any = self._loop.create_future()
         assert task is not None, "this is a task"
@@ -244,7 +247,10 @@ def _review_soon(find: Callable[[], _Gate | None]) -> None:
 
 
 def _mark_timers(schedule: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap ``call_at`` or ``call_later``, so that each timer records its creator's guards in ``timers``."""
+    """Wrap ``call_at`` or ``call_later``, so that a timer's callback can be traced to the work that set it.
+
+    The context variable ``timers`` gets the guards that enforce the lease of that work.
+    """
 
     def call(*args: Any, context: Context | None = None, **options: Any) -> Any:
         found = guards.get() if context is None else ()
@@ -257,7 +263,10 @@ def _mark_timers(schedule: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Step:
-    """A callback that runs one step of a task if its guards admit it. ``__self__`` is for debug mode."""
+    """An event loop callback that runs one step of a task, if the guards that check its lease allow it.
+
+    asyncio's debug mode reads ``__self__`` to name the task.
+    """
 
     __slots__ = ("__self__", "_args", "_callback", "_guards", "context")
 

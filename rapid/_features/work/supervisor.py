@@ -184,7 +184,7 @@ class Supervisor(Generic[Key]):
         self.state.call_soon(self._advance)
 
     def kept(self) -> Kept:
-        """Return the items that have moved away but are still stopping here, and the applied version."""
+        """Return the items that have moved away but are still stopping here, with the last applied view."""
         with self.state.lock:
             (cluster_id, version), ending = self.state.ownership.followed, self._ending.copy()
         return Kept(str(cluster_id), version, [item_id(term.item) for term in ending])
@@ -338,7 +338,10 @@ class Supervisor(Generic[Key]):
     # the end of terms
 
     def _mark_lost(self, items: list[Key], loss: Loss) -> None:
-        """Mark the terms of lost items as ending, under the lease ``loss``; list them in ``_just_lost``."""
+        """Mark this member's ownership of items that have moved away as ending, and queue them for stopping.
+
+        ``loss`` says how long this member may still keep the items.
+        """
         self._starting.clear()
         self._just_lost = [self._terms.pop(item) for item in items if item in self._terms]
         for term in self._just_lost:
@@ -403,7 +406,7 @@ class Supervisor(Generic[Key]):
             self._release()
 
     def _release(self) -> None:
-        """Report the newest view as released, if all work on the items that have moved away has ended."""
+        """Once all work on moved items has ended, tell the lease client, so that new owners may start."""
         if not self._ending:
             self.state.changed.fire()
             if self.offer is not None and (view := self.state.view) is not None:

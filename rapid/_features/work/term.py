@@ -154,7 +154,10 @@ class Term(Generic[Key]):
     async def call(
         self, function: Callable[..., Awaitable[Result]], *arguments: object, origin: Origin | None = None
     ) -> Result:
-        """Call an application function with the item, under the lease. Only ``handle`` has ``origin``."""
+        """Call one of the application's functions with the item, and stop the function if the lease expires.
+
+        ``origin`` is given only for a request handler, and says where its chain of nested calls began.
+        """
         if not self.block.job.exclusive:
             return await _invoke(function, self.item, *arguments)
         current.set(self.lease)
@@ -181,13 +184,19 @@ class Term(Generic[Key]):
             origin = None  # no move waits for the tasks that the handler has left behind
 
     def lose(self, loss: Loss) -> None:
-        """Record that the item has moved away. Refuse new calls, except nested ones that a move may need."""
+        """Record that the item has moved to another member, and stop accepting requests for it.
+
+        Requests that a running handler or a hand-off waits for may still be served; see :meth:`takes_nested`.
+        """
         if self.serving:
             self.nested_version_limit = max([loss.last, *(origin.version for origin in self.calls.values())])
         self.loss, self.serving = loss, False
 
     def takes_nested(self, origin: Origin) -> bool:
-        """Return whether an item that is being handed off still serves a nested call with this origin."""
+        """Return whether an item that is being handed off still serves a request that other work waits for.
+
+        That work is a handler or a hand-off. ``origin`` says where its chain of calls began.
+        """
         is_due = (
             self.started
             and origin.version <= self.nested_version_limit
@@ -196,7 +205,10 @@ class Term(Generic[Key]):
         return is_due and self.lease.remaining > self.block.margin
 
     def _find_own_origin(self) -> Origin | None:
-        """Return the origin for calls made by ``run`` or ``drain``; None except during a hand-off."""
+        """Return the :class:`Origin` that marks this item's outgoing calls as part of its hand-off, or None.
+
+        Other items that are being handed off still serve calls with this mark.
+        """
         if self.loss is None or self.closed:
             return None
         return Origin(max(self.nested_version_limit, self.loss.last), drains=True)

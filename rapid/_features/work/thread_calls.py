@@ -56,6 +56,9 @@ _current: ContextVar[ThreadCalls | None] = ContextVar("rapid.thread_calls", defa
 
 @contextmanager
 def keep_block_open(token: FencingToken) -> Iterator[bool]:
-    """Delay the exit of the calling singleton's context. Yield False if it has exited with this token."""
+    """Keep the calling singleton's context from exiting until the ``with`` block ends.
+
+    Yield False if the context that had this fencing token has already exited.
+    """
     with (_current.get() or ThreadCalls())._count(token) as admitted:
         yield admitted

@@ -57,7 +57,10 @@ class _Failure(Enum):
 
 
 def _service(offer: Offer) -> str:
-    """Return the name of the service that receives hand-offs. For stateless work it includes the items."""
+    """Return the name of the service that receives a context's hand-offs.
+
+    Without saved state, the name includes the fingerprint of the context's items.
+    """
     return f"state:{offer.kind}:{fingerprint(offer.name)}:{'' if offer.stateful else offer.items}"
 
 
@@ -130,7 +133,7 @@ class Transfers(Generic[Key]):
         return "this member is cut off" if block.is_cut_off else problem
 
     def _choose_view(self, term: Term[Key], loss: Loss) -> View | None:
-        """Return the view to name in an item's hand-off, or None if it is too late to hand it off safely."""
+        """Return the view under which to hand an item to its next owner, or None if that is now unsafe."""
         block = self._block
         if block.ownership.may_hand_off(loss, clock()):
             return block.view

@@ -41,7 +41,10 @@ class Owner(Protocol):
 
 
 class Watch:
-    """A guard's record of one task. Class-level defaults keep it cheap, since each call creates one."""
+    """The state of one task that runs under a lease: who created it, and how far its cancellation has got.
+
+    Class-level defaults keep it cheap, since each call creates one.
+    """
 
     is_function: bool = False
     must_end: bool = False

@@ -39,7 +39,7 @@ class Conditions:
         """The URL of the member's admin page and commands, if it is known."""
 
     def follow(self, change: Change, *, confirmed: bool) -> None:
-        """Reset the conditions that a change outdates.
+        """Clear the problems in the member's status, such as missing voters, that a membership change ends.
 
         ``confirmed`` is False for a view from the state file that no majority has confirmed yet.
         """

@@ -48,7 +48,10 @@ STALE_AFTER = 3 * HEARTBEAT
 
 
 class _Entry:
-    """A reader of one member's file. It stays open, so a deleted file is not mistaken for an exit."""
+    """A reader of one member's file in the seed directory.
+
+    It keeps the file open, so that a deletion is not mistaken for the member's exit.
+    """
 
     def __init__(self, path: Path) -> None:
         self.file = WatchedFile(path)
@@ -264,7 +267,10 @@ class Registration(_Files):
         return self.ended.get(node_id, False)
 
     def are_all_shown(self) -> bool:
-        """Return whether every process seen here takes a ``Presence`` lock when it is in a cluster."""
+        """Return whether every process seen in the seed directory reveals its cluster through a file lock.
+
+        Only then does the absence of such a :class:`Presence` lock prove that no other cluster is running.
+        """
         self._note_ends()
         return not (self._has_doubtful_end or self._unreadable) and all(map(_is_provable, self._ours()))
 

@@ -26,10 +26,10 @@ if TYPE_CHECKING:
 
 
 class DirectoryProofs:
-    """Maintains this member's locks and files in the directory, and checks those of other processes.
+    """Uses file locks in the seed directory to prove that no other cluster is doing exclusive work.
 
-    If work may run that no lock reveals, an empty file, the *mark*, says so. It must exist before that work
-    begins.
+    A new cluster with that proof need not wait for old leases to expire. If work may run that no lock
+    reveals, an empty file, the *mark*, says so. The mark must exist before that work begins.
     """
 
     def __init__(self, registration: Registration, path: Path, cluster_name: str) -> None:
@@ -46,7 +46,10 @@ class DirectoryProofs:
         self._is_shown = self._is_outlived = self._is_marked = False
 
     def follow(self, event: Installed) -> None:
-        """Update the locks and marks for a new view, before a lease on it can be requested or granted."""
+        """Show a new view's cluster in the seed directory, before any lease is requested or granted.
+
+        If a member has joined that is not registered there, leave a file that makes new clusters wait.
+        """
         configuration, cut, knows = event.configuration, event.cut, self._registration.knows
         if (cluster_id := str(configuration.cluster_id)) != self._cluster_id:
             self._cluster_id, self._is_shown = cluster_id, False
@@ -74,7 +77,7 @@ class DirectoryProofs:
             return False
 
     def _mark(self, reason: str) -> None:
-        """Create the permanent mark, which makes all later new clusters wait for old leases to expire."""
+        """Leave a permanent file in the directory that makes new clusters wait for old leases to expire."""
         if not self._is_marked:
             self._is_marked = True
             if self._create(path := self._path / self._lasting_mark):
@@ -85,7 +88,10 @@ class DirectoryProofs:
                 )
 
     def share_deadline(self) -> None:
-        """Record that another process may work until this member's lease ends. Thread-safe."""
+        """Record in the seed directory that this member's work may outlive its process. Thread-safe.
+
+        Another process does that work until the lease ends, so this member's exit proves nothing.
+        """
         if not self._is_outlived:
             with self._lock:
                 self._mark("another process enforces the deadline of a lease")
@@ -104,7 +110,7 @@ class DirectoryProofs:
                 self._registration.close()
 
     def _create(self, path: Path) -> bool:
-        """Create a mark, and return whether it is new."""
+        """Create an empty marker file in the seed directory, and return whether it is new."""
         try:
             self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
             path.touch(0o644, exist_ok=False)

@@ -192,7 +192,10 @@ class Driver:
         self._turn(lambda core, now: core.use_lease(used, now))
 
     def share_deadline(self) -> None:
-        """Record that another process may work until this member's lease ends. Thread-safe."""
+        """Record in the seed directory, if any, that work may outlive this process until its lease ends.
+
+        Thread-safe.
+        """
         if self._proofs is not None:
             self._proofs.share_deadline()
 

@@ -179,7 +179,7 @@ class Feed:
     # the lock must be held for the remaining methods
 
     def current(self) -> tuple[Change, ...]:
-        """Return the changes that a new reader starts with: the newest view, and then ``since_view``."""
+        """Return what a new reader starts with: the newest view, and the later changes that still apply."""
         if self.view is None:
             return ()
         return (ViewChange(self.view, self.view.members, ()), *self.since_view)
@@ -195,7 +195,7 @@ class Feed:
             self._followers[reader] = None
 
     def exit(self, reader: Reader) -> None:
-        """Remove a reader. Wake the followers only if they waited for it, since there may be thousands."""
+        """Remove a reader. If it had priority and was holding back a change, wake the other readers."""
         holds_back = reader in self._priority and reader.released < self.published
         self._readers.pop(reader, None)
         self._followers.pop(reader, None)

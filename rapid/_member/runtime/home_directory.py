@@ -20,13 +20,19 @@ from rapid.overlay.member import Endpoint
 
 @dataclass(frozen=True, kw_only=True)
 class HomeDirectory(Directory):
-    """A seed directory below ``~``: in a folder named ``~`` if ``is_relative``, and else in the home."""
+    """A seed directory whose path starts with ``~``, which normally means the user's home.
+
+    With ``is_relative``, it means a folder literally named ``~``, as in releases up to 0.3.0.
+    """
 
     other: Path
     """The path under the other reading of ``~``."""
 
     def locate(self, cluster_name: str | None) -> HomeDirectory:
-        """Choose a reading of ``~``: the one where members run, else the one that exists, else the home."""
+        """Choose whether ``~`` in the seed directory's path means the home, or a folder with that name.
+
+        Prefer the directory in which members run, then the one that exists, then the home.
+        """
         if self.is_relative or not os.path.isdir(self.other) or _has_members(self.path, cluster_name):
             return self
         if os.path.isdir(self.path) and not _has_members(self.other, cluster_name):

@@ -20,9 +20,11 @@ Received = tuple[Message, Hashable]
 
 
 class Inbox:
-    """Passes probes and their answers on at once, and all other messages in order, a slice per turn.
+    """Queues received messages so that probes and their answers overtake a backlog.
 
-    ``handle`` gets messages with their tokens. ``call_soon`` runs a function in the loop's next turn.
+    Other messages keep their order, and only a limited number is handled in each turn of the event loop.
+    ``handle`` gets each message with the token that was passed to :meth:`put`. ``call_soon`` runs a function
+    in the loop's next turn.
     """
 
     def __init__(

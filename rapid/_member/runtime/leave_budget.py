@@ -13,7 +13,10 @@ NOT_LEFT = "the others count it as failed, and lose their quorum if half of the 
 
 
 class Budget(NamedTuple):
-    """The deadlines of a stopping member, in seconds from now. By default each step has only its timeout."""
+    """The deadlines for a stopping member's hand-off of work and for its leave, in seconds from now.
+
+    By default there are none, and only the usual timeouts of the hand-off and the leave apply.
+    """
 
     timeout: float = inf
     """When the member stops waiting for the others to agree on its leave."""
@@ -42,7 +45,7 @@ class Budget(NamedTuple):
 
 
 def shortest_leave(settings: Settings) -> float:
-    """Return the seconds that a leave gets after a late hand-off, or after a repeated cancellation."""
+    """Return the minimum seconds that a member gets to leave the cluster, even when its stop is overdue."""
     return min(settings.exit_timeout / 2, settings.lease + settings.probe_interval)
 
 

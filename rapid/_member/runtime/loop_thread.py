@@ -113,7 +113,7 @@ class LoopThread:
         self._stopped = False
 
     def _fail(self, error: BaseException) -> None:
-        """End the users of a loop that has failed. The next member that starts gets a new loop."""
+        """Pass the event loop's fatal error to all its users. The next member that starts gets a new loop."""
         global _loop_thread
         with self._lock:
             users, self._users = self._users, []

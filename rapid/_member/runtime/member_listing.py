@@ -25,7 +25,7 @@ def list_members(check: Watchdog) -> Listing:
 
 
 def encode_pages(view: View) -> Iterator[bytes]:
-    """Yield JSON objects with the ``leader`` and the next ``members``."""
+    """Yield a view's member list in pages of limited size: JSON objects with ``leader`` and ``members``."""
     import json  # every member loads this module, and few are asked
 
     leader = view.leader()

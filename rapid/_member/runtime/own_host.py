@@ -31,9 +31,10 @@ class Listener:
         return cls(bound, await resolve_host(bound.host))
 
     def recognise(self, seed: Endpoint, addresses: list[Endpoint], me: Endpoint) -> list[Endpoint]:
-        """Return the addresses of a seed, with ``me`` in place of the loopback addresses of this host's name.
+        """Return a seed's resolved addresses, with ``me`` in place of those that mean this member.
 
-        Other hosts resolve that name to this machine, so it means the member that has the seed's port.
+        This machine may resolve its own name to a loopback address, whereas other hosts reach this machine by
+        that name. So a seed with that name and this member's port is this member.
         """
         if not is_own_name(seed.host):
             return addresses

@@ -20,7 +20,10 @@ FIXED_LINKS = ("/var/run", "/var/lock")
 
 
 class Presence:
-    """The folder locks that reveal one process's clusters. Methods raise OSError without such locks."""
+    """Locks the seed directory and its parents, to show other processes which clusters this one is in.
+
+    Each cluster corresponds to one locked byte. The methods raise OSError if the system lacks such locks.
+    """
 
     def __init__(self, path: Path, cluster_name: str) -> None:
         self._path = Path(os.path.realpath(path))
@@ -31,7 +34,10 @@ class Presence:
         self._clusters: set[int] = set()
 
     def enter(self, cluster_id: str, *, leaves_others: bool) -> None:
-        """Lock this cluster's byte. With ``leaves_others``, unlock the bytes of earlier clusters."""
+        """Take the folder locks that show that this process is in a cluster.
+
+        With ``leaves_others``, release the locks for its earlier clusters.
+        """
         if not self._ranges:
             self._open()
         cluster = _hash(cluster_id)

@@ -19,7 +19,7 @@ MARGIN = 0.5
 
 
 class Retiring(Protocol):
-    """A member that ends with the process."""
+    """The interface through which the exit handler of the process makes a member leave or stop."""
 
     @property
     def exit_timeout(self) -> float: ...
@@ -33,7 +33,7 @@ _pid: int | None = None
 
 
 def register(member: Retiring) -> None:
-    """Retire a member when the process ends, unless :func:`unregister` is called first. Thread-safe."""
+    """End a member cleanly at process exit, unless :func:`unregister` is called first. Thread-safe."""
     global _pid
     if _pid != os.getpid():
         # after a fork, the members of the parent process are not members of this one

@@ -23,9 +23,10 @@ REMEDY = (
 
 
 def is_supervisor() -> bool:
-    """Return whether this process has become a development server's supervisor. Any thread may ask.
+    """Return whether this is the process of a development server that only restarts the real server.
 
-    The import cannot tell, because ``app.run(debug=True)`` comes later. But each reloader takes SIGTERM.
+    Its reloader is recognized by its SIGTERM handler, which ``app.run(debug=True)`` installs only after the
+    application was imported. Any thread may ask.
     """
     # in older Pythons the public function calls the handler's repr(), which is code of the application
     handler = getattr(signal, "_signal", signal).getsignal(signal.SIGTERM)

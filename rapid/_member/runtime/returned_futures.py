@@ -32,7 +32,7 @@ def is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
 
 
 class ReturnedFutures:
-    """The unfinished futures that the callbacks of one ``watch`` have returned.
+    """Delays the callbacks of one ``watch`` for a limited time, until earlier callbacks' futures are done.
 
     A future is *settled* when it is done, or after ``FUTURE_GRACE``. A call is *due* while it waits its turn.
 
@@ -59,20 +59,25 @@ class ReturnedFutures:
         self._before, self._view = self._view, view
 
     def on_caught_up(self) -> None:
-        """Reset the shared waiting time, because the callbacks have caught up with all changes."""
+        """Reset the time spent waiting for callbacks' futures, because all changes have been delivered."""
         self._waited = 0.0
 
     async def wait_before(self, call: Call) -> None:
-        """Wait until the future that was last returned for the same member, or by ``batch``, has settled."""
+        """Delay a ``watch`` callback until the previous callback's future for the same member is done.
+
+        A ``batch`` callback waits for the previous ``batch`` instead. A future is not awaited beyond
+        ``FUTURE_GRACE``.
+        """
         if (previous := self._previous.get(_find_key(call))) is not None:
             settled, is_join = previous
             if not (is_join and self._overdue_joins):
                 await asyncio.wait([settled])
 
     async def wait_after(self, call: Call, result: Awaitable[Any], due: Collection[Call]) -> None:
-        """Wait for the awaitable that a callback returned, for the rest of the shared ``FUTURE_GRACE``.
+        """Wait for the awaitable that a ``watch`` callback has returned, before the next callback runs.
 
-        ``due`` has the remaining calls for the same view.
+        These waits total at most ``FUTURE_GRACE`` seconds until the callbacks have caught up. ``due`` has the
+        remaining calls for the same view.
         """
         callback, argument = call
         future = result if asyncio.isfuture(result) else create_held_task(self._finish(callback, result))
@@ -123,7 +128,7 @@ class ReturnedFutures:
         return settled
 
     def _keep(self, future: asyncio.Future[Any], is_join: bool) -> None:
-        """Count a future as overdue until it ends."""
+        """Track a callback's unfinished future, for which later callbacks no longer wait, until it ends."""
         for futures in (self._overdue, self._overdue_joins) if is_join else (self._overdue,):
             futures.add(future)
             future.add_done_callback(futures.discard)

@@ -49,7 +49,7 @@ LOOKOUTS = 4
 
 @dataclass(frozen=True)
 class _StaticProvider:
-    """A fixed list. It runs no code of the application, and so needs no task."""
+    """A seed provider that returns a fixed list. It runs no code of the application, and so needs no task."""
 
     seeds: tuple[Endpoint, ...]
 
@@ -79,7 +79,10 @@ class CurrentProvider:
 
 @dataclass(frozen=True)
 class SrvProvider:
-    """A seed provider of SRV records, whose late answers are still used. ``look_up`` resolves its names."""
+    """Marks a seed provider that reads DNS SRV records, so that an answer after a timeout is still used.
+
+    ``look_up`` resolves the host names that the provider returns.
+    """
 
     provide: SeedProvider
     look_up: LookUp | None = None
@@ -106,7 +109,7 @@ class Directory:
     """Whether the member must never be a seed, even if the cluster gives it a vote."""
 
     def locate(self, cluster_name: str | None) -> Directory:
-        """Return the directory to use. Only a path below ``~`` has a choice; see ``HomeDirectory``."""
+        """Return this seed directory. ``HomeDirectory`` overrides this to choose between two paths."""
         return self
 
     def open(self, cluster_name: str | None) -> Registration:
@@ -222,7 +225,7 @@ class Discovery:
         return addresses
 
     async def look_up_peer(self, host: str, port: int) -> list[tuple[Any, ...]]:
-        """Resolve a host name for the transport, and log failures for seeds that only it resolves."""
+        """Resolve a host name for the transport. Log a failure for a seed that is resolved only here."""
         look_up = self.look_up or resolver.getaddrinfo
         seed = next((str(seed) for seed in self._seeds if seed.host == host), None)
         if seed is None or not self._leaves_to_transport(host):
@@ -277,7 +280,10 @@ class Discovery:
         return tuple(seeds)
 
     async def _query(self) -> Iterable[str | Endpoint]:
-        """Return the provider's seeds, from an earlier call that timed out if that succeeds, or a new one."""
+        """Ask the seed provider for the seeds.
+
+        If an earlier call has timed out, wait for its result instead, and call again only if it fails.
+        """
         while True:
             late = self._querying
             querying = self._querying = late or asyncio.ensure_future(self._provider())

@@ -39,7 +39,9 @@ class _Call:
 
 
 class SelfChecker:
-    """Times the checks on the library's thread, so that a blocked event loop of the application fails them.
+    """Runs the application's health check of its own member periodically, and decides whether it is sick.
+
+    The timeout runs on the library's thread, so a blocked event loop of the application fails the check.
 
     Args:
         check: The function and its timing.
@@ -103,7 +105,7 @@ class SelfChecker:
         resolve(self.has_judged, None)
 
     def _resume(self) -> None:
-        """Begin the postponed check, because the late call has ended or counts as hung."""
+        """Begin a postponed health check, because the overdue previous one has ended or counts as hung."""
         self._newest = self._postponed = None
         self.begin()
 

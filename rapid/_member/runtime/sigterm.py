@@ -78,7 +78,7 @@ class _Watch:
         self._is_armed = False
 
     def arm(self) -> None:
-        """Install the handler in C, in front of the one in Python if that is installed."""
+        """Install the C-level SIGTERM handler, which also calls the library's Python handler, if set."""
         if not self._is_armed:
             faulthandler.register(
                 SIGTERM, self.writer, all_threads=False, chain=_get_actual(SIGTERM) is _halt
@@ -227,7 +227,7 @@ def _stand_in() -> None:
 
 
 def _halt(number: int, frame: FrameType | None) -> None:
-    """Halt the main thread until the process ends."""
+    """Handle SIGTERM in Python: block the main thread while the members leave, until the process ends."""
     if (watch := _watch) is None:
         _end()
     # the handler in C is missing while the program changes its handler
@@ -247,10 +247,10 @@ def _halt(number: int, frame: FrameType | None) -> None:
 
 
 def _end_at_second_signal(reader: int, timeout: float) -> NoReturn:
-    """Wait for a second SIGTERM, and then end the process once the usual ``timeout`` of a leave is over.
+    """Wait for a second SIGTERM, and then end the process, but no sooner than ``timeout`` after the first.
 
-    A voter then no longer stays for its vote. An ordinary leave goes on, because stop scripts repeat the
-    signal until the process has ended.
+    This cuts short a voter that stays because the others need its vote. An ordinary leave still gets its
+    time, because stop scripts repeat the signal until the process has ended.
     """
     began = monotonic()
     # the handler in C writes a traceback; the one in Python may write its mark long after the signal

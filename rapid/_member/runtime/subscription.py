@@ -76,7 +76,7 @@ class WatchCalls:
 
 
 class _Sentinel(asyncio.Task[Any]):
-    """A task that runs no callback, so its cancellation means a shutdown, unless a call has caused it.
+    """An idle task that detects an event loop's shutdown: it is cancelled, and not by a user's callback.
 
     It ends when a callback awaits it, so that a callback which awaits all other tasks does not hang.
 
@@ -102,9 +102,10 @@ class _Sentinel(asyncio.Task[Any]):
 
 
 class Subscription:
-    """Makes the calls that ``list_calls`` returns for each change, one at a time, on one event loop.
+    """Calls the application's callbacks for each membership change, one at a time, on one event loop.
 
-    With ``watches`` it follows the rules of ``watch``, and otherwise those of ``subscribe``.
+    ``list_calls`` returns the callbacks and arguments for a change. ``watches`` is given for
+    ``cluster.watch``, and is None for ``cluster.subscribe``.
     """
 
     def __init__(self, feed: Feed, list_calls: ListCalls, watches: WatchCalls | None) -> None:
@@ -138,7 +139,10 @@ class Subscription:
         return self._context.run(create_held_task, work)
 
     def _post_sentinel(self) -> None:
-        """Start a new sentinel task. A shutdown cancels it with the worker; a callback, only the worker."""
+        """Start an idle task that distinguishes a shutdown from a callback that cancels its own task.
+
+        A shutdown cancels all tasks, including the idle one.
+        """
         self._sentinel = _Sentinel(self._is_in_call, self._on_sentinel_ended)
 
     def _is_in_call(self) -> bool:

@@ -61,7 +61,7 @@ class Platform(ABC):
 
     @abstractmethod
     async def find_siblings(self, me: Endpoint, seconds: float) -> list[Sibling]:
-        """Return the unlisted addresses at which the service of ``me`` may run."""
+        """Return the addresses that the witness's list omits, but at which this service may also run."""
 
 
 def find_platform(seeds: object) -> Platform | None:
@@ -90,7 +90,10 @@ class Witnessing:
         return isinstance(self.provide, CurrentProvider)
 
     def choose_wait(self, settings: Settings) -> float:
-        """Return the seconds for which a voter must be unlisted. Raises :class:`SettingsError`."""
+        """Return the seconds for which a voter must be missing from the witness's list to count as gone.
+
+        Raises :class:`SettingsError` if the configured wait is too short for that voter's lease to end.
+        """
         unit = wait_unit(settings)
         if self.wait is None:
             return DEFAULT_WAIT * unit
@@ -182,7 +185,10 @@ class WitnessedDiscovery(Discovery):
             await asyncio.sleep(asked_at + min(max(pause, SHORTEST_PAUSE), self._interval) - clock())
 
     def _choose_timeout(self) -> float:
-        """Return a look-up's timeout, which leaves time to retry before this member's listing lapses."""
+        """Return the timeout for reading the witness's list.
+
+        It leaves time for a retry before the last list that included this member is too old to rely on.
+        """
         left = self._lapses_at - clock()
         return min(LOOKUP_SHARE * self._wait, 2 * left / 3 if left > 0 else inf)
 

@@ -79,7 +79,7 @@ class Progress(NamedTuple):
         return self._replace(spans=tuple(joined))
 
     def start(self, ticks: Ticks, tick: int, claim: str, *, unfinished: bool) -> Progress:
-        """Return a copy of the record in which ``claim`` has claimed this tick as started."""
+        """Return a copy of the record in which this tick has started; ``claim`` identifies who started it."""
         before = max((last for _, last in self.spans if last < tick), default=None)
         first = before if before is not None and ticks.find_next(before) >= tick else tick
         return self.move_to(tick).close((first, tick))._replace(claim=claim, unfinished=unfinished)

@@ -32,7 +32,10 @@ class _Alias:
 
 
 class Aliases:
-    """Decides when to reconnect to an address that may be a load balancer: at least once in ``lifetime``."""
+    """Decides when to reconnect to an address that may be a load balancer, to reach its other processes.
+
+    A connection is renewed at least once in ``lifetime`` seconds.
+    """
 
     def __init__(self, lifetime: float, stats: Counter[str]) -> None:
         self._lifetime, self._stats = lifetime, stats

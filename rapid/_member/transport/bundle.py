@@ -20,7 +20,7 @@ _KEY_IDENTIFIER = "551d0e"
 
 
 class Bundle:
-    """The authorities in the files ``ca`` and ``certificate``, at the Unix time ``now``."""
+    """The certificate authorities in a member's TLS files, with their validity at the Unix time ``now``."""
 
     def __init__(self, ca: bytes, certificate: bytes, now: float) -> None:
         own, self._now = _read_all(certificate), now
@@ -32,7 +32,10 @@ class Bundle:
             self._by_name[authority.subject].append(authority)
 
     def drop_outdated(self, pem: bytes) -> bytes:
-        """Return the PEM data without the authorities that are invalid now but have a valid namesake."""
+        """Return the PEM data without the expired or not yet valid CA certificates that have a replacement.
+
+        A replacement is a valid certificate with the same subject name.
+        """
         for text, authority in self._authorities.items():
             has_successor = any(map(self._is_current, self._by_name[authority.subject]))
             if has_successor and not self._is_current(authority) and authority != self._member:

@@ -44,7 +44,9 @@ class _Silence:
 
 
 class BusyPeers:
-    """Calls ``runs(endpoint, probe)`` for each unanswered probe of a busy peer, up to its ``busy_timeout``.
+    """Detects peers that miss probes only because their GIL is held, so that they are not removed as failed.
+
+    It calls ``runs(endpoint, probe)`` for each unanswered probe of such a peer, for up to ``busy_timeout``.
 
     A peer states its ``busy_timeout`` when it accepts a stream. The larger of that and this member's own
     applies, which also covers a peer that became busy before it could accept the stream.
@@ -56,7 +58,10 @@ class BusyPeers:
         self._silences = BoundedDict[Endpoint, _Silence](PEERS_LIMIT)
 
     def on_probe(self, stream: OutboundStream, probe: Probe) -> None:
-        """Record a probe that is being sent. If an earlier one is unanswered, ask the peer's gRPC core."""
+        """Record an outgoing probe. If an earlier one is unanswered, check whether the peer's process runs.
+
+        The check goes to the peer's gRPC threads, which answer without the GIL.
+        """
         own = self._host.settings.busy_timeout
         if (silence := self._silences.get(stream.endpoint)) is None:
             if allowance := max(own, _read_allowance(stream.greeting)):

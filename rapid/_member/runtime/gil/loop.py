@@ -13,7 +13,7 @@ from rapid._member.runtime.gil.selector import GilSelector
 
 
 class GilLoop(Loop):
-    """An event loop with a :class:`GilSelector`."""
+    """An event loop that measures how long its thread waits for the GIL, and shortens long waits."""
 
     def __init__(self, call_on_thread: CallOnThread) -> None:
         self.gil = GilSelector()

@@ -66,10 +66,10 @@ class Meter:
         self._process_wakeups = resource.getrusage(resource.RUSAGE_SELF).ru_nvcsw
 
     def read(self, now: float, slack: float, slept: float, may_have_slept: float) -> Wait:
-        """Return the wait for the GIL since the last reading. The thread has slept at most once since then.
+        """Return how long this thread has waited for the GIL since the last reading.
 
-        The sleep has lasted between ``slept`` and ``may_have_slept`` seconds. ``slack`` is the thread's
-        timer slack beyond the usual one.
+        Meanwhile the thread has slept at most once, for between ``slept`` and ``may_have_slept`` seconds.
+        ``slack`` is the extra time by which the kernel may prolong its timed waits.
         """
         before, usage = self._usage, resource.getrusage(resource.RUSAGE_THREAD)
         wakeups = usage.ru_nvcsw - before.ru_nvcsw - (may_have_slept > 0)

@@ -31,13 +31,20 @@ once, and only the library's thread can set its own slack. Without any, its firs
 
 
 def choose_interval(present: float, step: float, waiters: float) -> float:
-    """Return the switch interval for a thread that was woken every ``step`` seconds while it waited."""
+    """Return a value for ``sys.setswitchinterval`` with which the library's thread gets the GIL.
+
+    ``present`` is the current value. The thread was woken every ``step`` seconds while it waited, and
+    ``waiters`` threads compete for the GIL.
+    """
     wanted = step / 2 if step < present else present
     return min(DEFAULT, max(wanted, SHORTEST, waiters / WAKEUPS))
 
 
 class Patience:
-    """Sets and restores the switch interval and the timer slack. Only for the library's thread."""
+    """Tunes how long the library's thread waits before it demands the GIL. Only for that thread.
+
+    That time is Python's switch interval plus the *timer slack*, by which the kernel may delay a wake-up.
+    """
 
     def __init__(self) -> None:
         self.slack = 0.0
@@ -52,7 +59,10 @@ class Patience:
         return not (isclose(present, self._interval) or isclose(present, DEFAULT))
 
     def adjust(self, step: float, waiters: float, *, may_switch: bool) -> None:
-        """Adapt the timer slack to the load, and with ``may_switch`` the switch interval too."""
+        """Adapt how long this thread waits before it demands the GIL to the number of competing threads.
+
+        This sets the kernel's timer slack and, with ``may_switch``, Python's switch interval.
+        """
         if not may_switch:
             self._restore_interval()
         elif not self.is_application_set:
@@ -61,7 +71,7 @@ class Patience:
         self._set_slack((SLACK if waiters >= CROWD else LEAST_SLACK) * min(sys.getswitchinterval(), DEFAULT))
 
     def rest(self) -> None:
-        """Set the small timer slack that the thread keeps while it is not starved."""
+        """Set the small wake-up delay (timer slack) that the thread keeps while it gets the GIL promptly."""
         self._set_slack(LEAST_SLACK * DEFAULT)
 
     def restore(self) -> None:

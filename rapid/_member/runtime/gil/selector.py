@@ -40,7 +40,10 @@ def _load_system_calls() -> ModuleType | None:
 
 
 class GilSelector(selectors.DefaultSelector):
-    """A selector that measures each wait for the GIL. A wait of ``STALL`` seconds starts a starvation."""
+    """A selector that measures the event loop's waits for the GIL, and takes measures against long ones.
+
+    After a wait of ``STALL`` seconds, the thread counts as *starved*, and competes harder for the GIL.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -94,7 +97,7 @@ class GilSelector(selectors.DefaultSelector):
         return ready
 
     def read(self, now: float, slept: float = 0.0, may_have_slept: float = 0.0) -> None:
-        """Measure the last wait for the GIL, and enter, adjust or leave the starved mode accordingly."""
+        """Measure the last wait for the GIL, and start, adjust or end the measures against long waits."""
         wait = self.meter.read(now, self.patience.slack, slept, may_have_slept)
         self._due, is_stall = now + OVERDUE, wait.seconds >= STALL
         if is_stall or now >= self._count_at:
@@ -117,12 +120,12 @@ class GilSelector(selectors.DefaultSelector):
             self.patience.rest()
 
     def start(self) -> None:
-        """Start measuring on the calling thread, which may be a new thread without timer slack."""
+        """Start measuring waits for the GIL on the calling thread, which may be new to this event loop."""
         self.meter.restart()
         self.patience.slack = 0.0
 
     def stop(self) -> None:
-        """End any starvation, because the loop no longer runs."""
+        """End any measures against long waits for the GIL, because the event loop no longer runs."""
         self._due = inf
         if self.is_starved:
             self._relax()

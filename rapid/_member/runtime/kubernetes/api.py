@@ -129,7 +129,11 @@ class PodLister(Platform):
         return [one for one in list_siblings(others, own, self._port, pods.date) if one.address not in listed]
 
     def _read_others(self, timeout: float) -> list[Pod]:
-        """Return the namespace's pods or, if that fails or fills a page, those matching any selector term."""
+        """Return the pods among which to search for replicas that the label selector misses.
+
+        These are all pods of the namespace or, if they are too many or cannot be listed, the pods that match
+        any one term of the selector.
+        """
         with suppress(OSError):
             if len(found := self._searcher.read(None, timeout, PAGE).items) < PAGE:
                 return found

@@ -12,7 +12,10 @@ import httpx2
 
 
 class Connection(httpx2.BaseTransport):
-    """Sends one request at a time. Raises OSError if the file of authorities cannot be read."""
+    """An HTTPS transport to the Kubernetes API server, for one request at a time.
+
+    Raises OSError if the file of certificate authorities cannot be read.
+    """
 
     date: datetime
     """The server's time, so that all members see a grace period end at once."""
@@ -35,7 +38,7 @@ class Connection(httpx2.BaseTransport):
             transport.close()
 
     def _send(self, request: httpx2.Request) -> httpx2.Response:
-        """Try the authorities in turn, from the last one that has verified the server."""
+        """Send a request, trying the certificate authorities in turn until one verifies the server."""
         rejections: list[str] = []
         while len(rejections) < len(self._transports):
             try:

@@ -39,7 +39,10 @@ def read_revision(pod: Pod | None) -> str | None:
 
 
 def list_crashed(pods: Iterable[Pod], port: int | str, now: datetime) -> frozenset[Endpoint]:
-    """Return the listed addresses of the pods that have an exited container and do not declare the port."""
+    """Return the addresses of the pods whose member may have crashed, although they are listed as replicas.
+
+    Such a pod has an exited container, and does not declare which container has the member's port.
+    """
     return frozenset(
         address
         for pod in pods
@@ -51,7 +54,7 @@ def list_crashed(pods: Iterable[Pod], port: int | str, now: datetime) -> frozens
 
 
 def find_declared(pod: Pod, port: int | str) -> dict[int, str]:
-    """Return the declared ports that match, each with the name of its container."""
+    """Return a pod's container ports that match a port number or name, each with its container's name."""
     return {number: one.name for one in list_containers(pod) for number in _find_ports(one, port)}
 
 

@@ -17,7 +17,7 @@ SERVICE = "kept"
 
 
 class Kept(NamedTuple):
-    """The items that a context has lost but not yet released, and the newest view that it has processed."""
+    """The items that have moved away from a context but are still stopping there, as of the named view."""
 
     cluster_id: str
     version: int

@@ -157,7 +157,10 @@ class LeaseClient:
         self._announcer.let_expire(work)
 
     def register_block(self, block: Block) -> None:
-        """Register a context as work that has items. The member lists them to peers, and hands them off."""
+        """Register a context of shards or a singleton, whose items are handed off when the member leaves.
+
+        Other members can then ask which of its items are still stopping.
+        """
         self.register(block)
         self._blocks[block] = None
         if (offer := block.offer) is not None:
@@ -195,7 +198,10 @@ class LeaseClient:
     # the lease
 
     def acquire(self, holder: object) -> None:
-        """Add a holder, for which the lease is kept renewed. Registered work is told of each renewal."""
+        """Keep the member's lease renewed for ``holder``, such as a context, until :meth:`give_up`.
+
+        A holder that was passed to :meth:`register` is told of each renewal.
+        """
         self._member.call(lambda: self._acquire(holder))
         self._member.guard_renewals()
 
@@ -205,12 +211,15 @@ class LeaseClient:
 
     @property
     def is_held(self) -> bool:
-        """Whether the last renewal is still valid. During a hand-off, it can outlast ``until``."""
+        """Whether this member's lease is still valid, including a renewal that only serves a hand-off."""
         renewed = self._renewed
         return max(self.until, -inf if renewed is None else renewed.until) > self.clock()
 
     def give_up(self, holder: object, last_owned: Version | None = None) -> None:
-        """Remove a holder that has stopped all work for good. ``last_owned`` is its last view with items."""
+        """Stop renewing the lease for a user (``holder``) that has ended all its work for good.
+
+        ``last_owned`` is the last view in which that user owned items.
+        """
         if last_owned is not None:
             with self._lock:
                 is_present = self.view is not None and self.view.cluster_id == last_owned[0]
@@ -225,14 +234,17 @@ class LeaseClient:
         self._announcer.set_sick(reason)
 
     def find_marked_members(self, view: View) -> Sequence[Member] | None:
-        """Return a view's members with the protocol levels that views hide; None unless it is the newest."""
+        """Return a view's members with their internal protocol levels, or None for an outdated view."""
         known = self._configuration
         if known is None or (str(known.cluster_id), known.version) != (view.cluster_id, view.version):
             return None
         return known.members
 
     def on_installed(self, event: Installed) -> None:
-        """Record a new view, which every registered holder must then release. Call it before they see it."""
+        """Record a new view, and expect each context to confirm that it has stopped the items that it loses.
+
+        Call this before the contexts see the view. They confirm through :meth:`release`.
+        """
         configuration = self._configuration = event.configuration
         self.durations.follow(configuration, clock())
         installed = str(configuration.cluster_id), configuration.version
@@ -291,6 +303,6 @@ class LeaseClient:
             serve_kept_items(self._member.calls, lambda: self._member.node_id, self._find_kept)
 
     def _find_kept(self, kind: str, name: str) -> list[Kept]:
-        """Return the unreleased lost items of each context of this name; one empty entry if there is none."""
+        """Return the moved items that each context of this name is still stopping; at least one entry."""
         found = [block.kept() for block in self.find_blocks(kind, name)]
         return found or [Kept(*(self._installed or ("", 0)), ())]

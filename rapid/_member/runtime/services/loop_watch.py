@@ -20,7 +20,7 @@ INTERVAL = 1.0
 
 
 class LoopWatch:
-    """Watches the running loop from the library's thread, until :meth:`stop`."""
+    """Reports in the member's status when the calling event loop hangs. Checks from the library's thread."""
 
     def __init__(self, services: Services, block: str) -> None:
         self._services, self._block = services, block
@@ -66,6 +66,6 @@ class LoopWatch:
             log.report(WARNING, "the event loop of a block responds again", block=self._block)
 
     def _has_own_limit(self) -> bool:
-        """Return whether the application has a singleton or shards, whose ``hung_after`` may be longer."""
+        """Return whether the member runs a singleton or shards, which have their own timeout for a hang."""
         blocks = (work.status() for work in self._services.lease.work)
         return any(block.kind != "locks" and not block.name.startswith(LOCKS_PREFIX) for block in blocks)

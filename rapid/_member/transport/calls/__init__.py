@@ -174,7 +174,7 @@ class Calls:
         self._library.post(self._send_notice, to, notice)
 
     def _post(self, call: Call) -> bool:
-        """Pass a call on to its link. Return False when the library's loop is closed."""
+        """Queue a request for its addressee, which may be this member. Return False if the loop is closed."""
         if call.to != self._transport.me:
             return self._library.post(self._submit, call)
         self._server.count("calls_sent")
