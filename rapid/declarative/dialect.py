@@ -40,7 +40,10 @@ _ARROWS = (TokenType.ARROW, TokenType.DARROW)
 
 
 def protect(tokens: Sequence[Token], source: str) -> list[Token]:
-    """Return tokens that hide functions, casts, JSON keys and hexadecimal integers from the parser."""
+    """Rewrite a policy's SQL tokens so that sqlglot's parser cannot change their meaning in SQLite.
+
+    This hides functions, casts, JSON keys and hexadecimal integers. :func:`restore` undoes it.
+    """
     result = list(tokens)
     # from the end, so that a replacement does not shift the tokens that are still to come
     for at in reversed(range(len(result))):
@@ -101,7 +104,7 @@ def _replace(token: Token, kind: TokenType, text: str) -> Token:
 
 
 def restore(tree: exp.Expr) -> None:
-    """Undo :func:`protect` in a parsed statement, in place."""
+    """Restore the SQL functions and casts that :func:`protect` hid from sqlglot's parser, in place."""
     for node in reversed(list(tree.walk())):
         if isinstance(node, exp.Anonymous) and node.name == HIDDEN + "cast":
             value, kind = node.expressions

@@ -131,7 +131,7 @@ class Expressions:
         return compare
 
     def _membership(self, node: exp.Expr) -> Compute:
-        """Compile IN or EXISTS with a subquery that has decisions."""
+        """Compile an IN or EXISTS test whose result depends on values that the solver chooses."""
         if isinstance(node, exp.In) and node.args.get("query") is None:
             options = [exp.EQ(this=node.this.copy(), expression=item.copy()) for item in node.expressions]
             return self.compile(exp.or_(*options, copy=False))

@@ -116,7 +116,7 @@ class Translation:
         return self._program.any_of(literal for literal, _ in rows)
 
     def _is_constant_without(self, rows: Sequence[Row], linear: Linear, *numbers: Number) -> bool:
-        """Return whether the variables of a sum are all 0 when no row exists or a number is NULL."""
+        """Return whether ``linear`` is constant if none of ``rows`` exists, or a number is NULL."""
         known = [number.known for number in numbers if number.known is not None]
         return all(linear.terms.keys() <= those for those in ({literal for literal, _ in rows}, *known))
 

@@ -68,7 +68,10 @@ def _expand_group_test(node: exp.Expr) -> exp.Expr:
 
 
 class Judge:
-    """Evaluates a policy on a snapshot, with the values that :meth:`place` has set."""
+    """Checks a candidate plan with SQLite: which constraints it violates, and what its objectives score.
+
+    :meth:`place` writes the candidate into a copy of the tables.
+    """
 
     def __init__(self, snapshot: Snapshot, statements: Iterable[Bound]) -> None:
         self._db = snapshot.db

@@ -78,7 +78,10 @@ class MemberRows:
         return default
 
     def warn_of_unfilled(self, db: Database, used: Collection[str], members: Iterable[Member]) -> None:
-        """Warn of each ``used`` column missing from ``columns``, if it has NULLs or is a metadata key."""
+        """Warn if the policy reads a column of ``members`` that is not set up to be filled from metadata.
+
+        The warning needs a sign of a mistake: the column has NULLs, or a metadata key has its name.
+        """
         keys = {key.lower() for member in members for key in member.metadata}
         filled = {"member", *map(str.lower, self._defaults)}
         for column in sorted(column for column in used if column.lower() not in filled):

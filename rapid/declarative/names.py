@@ -24,7 +24,7 @@ from rapid.declarative.tables import PREVIOUS, Relation
 
 
 class Binder:
-    """Resolves the names of one statement."""
+    """Resolves the table and column names in one policy statement against the database's schema."""
 
     def __init__(
         self, statement: Statement, relations: Mapping[str, Relation], tables: Sequence[str] = ()

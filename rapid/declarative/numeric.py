@@ -128,7 +128,11 @@ def _find_in_table(db: sqlite3.Connection, use: NumericUse, key: Sequence[str], 
 
 
 def _find_reaching(db: sqlite3.Connection, use: NumericUse, key: Sequence[str], first: Row) -> Row | None:
-    """Return the value and the key of a row with text that the policy does not exclude."""
+    """Find a row that the policy reads, and that has text in a column used as a number.
+
+    Return the text and the row's primary key, or None. Return ``first``, any row with text, if the solver
+    chooses the column's values.
+    """
     node = use.node
     is_table = use.bound.query.relations()[node.table].origins is None
     items = [sql(node), *(f"{node.table}.{quoted(name)}" for name in key if is_table)]

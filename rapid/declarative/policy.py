@@ -31,7 +31,7 @@ _MARKS = re.compile(r"""(?P<foreign>#|//|```)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]
 
 
 class Kind(Enum):
-    """The kind of a statement."""
+    """Whether a policy statement is a hard constraint, an objective or a SQL view."""
 
     CHECK = "CHECK"
     MAXIMIZE = "MAXIMIZE"
@@ -40,7 +40,7 @@ class Kind(Enum):
 
 @dataclass(frozen=True)
 class Statement:
-    """One ``CREATE CONSTRAINT``."""
+    """One parsed ``CREATE CONSTRAINT`` statement of a policy: a constraint, an objective or a SQL view."""
 
     name: str
     kind: Kind
@@ -57,7 +57,7 @@ class Text:
         self._text = text
 
     def error(self, problem: str, offset: int, constraint: str = "") -> PolicyError:
-        """Return an error at this offset."""
+        """Return a :class:`PolicyError` with the line and column of this offset in the policy's text."""
         before = self._text[:offset]
         return PolicyError(problem, before.count("\n") + 1, offset - (before.rfind("\n") + 1) + 1, constraint)
 

@@ -76,12 +76,12 @@ class Progress:
     """The error of the last attempt, as :func:`encode_error` returns it."""
 
     def encode(self) -> bytes:
-        """Return the bytes of the agreed value."""
+        """Serialise the count of plan requests and the last outcome, to publish them as an agreed value."""
         return _encode(asdict(self))
 
     @classmethod
     def decode(cls, value: Value | None) -> Progress:
-        """Return the progress in an agreed value."""
+        """Read the count of plan requests and the last outcome from an agreed value; defaults for None."""
         return cls() if value is None else cls(**_decode(value))
 
 
@@ -104,7 +104,7 @@ def decode_error(failure: list[Any]) -> RapidError:
 
 
 class Published:
-    """Reads the agreed values of one placement from views."""
+    """Reads a placement's plan, and the status of the leader's planning, from a view's agreed values."""
 
     def __init__(self, name: str) -> None:
         self.plan_name = f"placement/plan/{name}"
@@ -112,7 +112,7 @@ class Published:
         self._decoded: tuple[Value | None, Owners] = (None, {})
 
     def plan(self, view: View) -> Value | None:
-        """Return the plan's value in a view."""
+        """Return the agreed value that holds the encoded shard assignment in this view, or None."""
         return view.agreed_values.get(self.plan_name)
 
     def owners(self, view: View) -> Owners:
@@ -123,5 +123,5 @@ class Published:
         return decoded[1]
 
     def progress(self, view: View) -> Progress:
-        """Return the progress of planning in a view."""
+        """Return the count of plan requests and the outcome of the leader's last attempt, as of a view."""
         return Progress.decode(view.agreed_values.get(self.progress_name))

@@ -128,7 +128,10 @@ def describe(node: exp.Expr) -> str:
 
 
 def depends(node: exp.Expr, query: Query) -> bool:
-    """Return whether an expression needs the solver, because one row's choices do not determine it."""
+    """Return whether a SQL expression needs the solver, because SQLite cannot compute it row by row.
+
+    An example is a sum over rows whose values the solver chooses.
+    """
     for part in node.walk(prune=lambda n: isinstance(n, exp.Select)):
         if isinstance(part, exp.Select) and "query" in part.meta:
             if query.inner[part.meta["query"]].is_uncertain:
@@ -161,7 +164,7 @@ def own_aggregates(node: exp.Expr) -> Iterator[exp.Expr]:
 
 
 def loose_columns(node: exp.Expr, known: set[str] | frozenset[str] = frozenset()) -> Iterator[exp.Column]:
-    """Yield the columns outside of aggregates and outside of the ``known`` expressions."""
+    """Yield the columns that a SQL expression uses outside of aggregates, windows and ``known`` SQL."""
     for part in node.walk(prune=lambda n: isinstance(n, exp.Window) or is_aggregate(n) or n.sql() in known):
         if isinstance(part, exp.Column) and part.sql() not in known:
             yield part

@@ -22,7 +22,10 @@ CLAUSES = {"expressions", "from_", "joins", "where", "group", "kind"}
 
 
 class Restrictions:
-    """Checks one statement. Queries without decisions run in SQLite, and may use nearly all of its SQL."""
+    """Rejects the SQL constructs in one policy statement that the solver does not support.
+
+    A query that reads no value chosen by the solver runs in SQLite, and may use nearly all of its SQL.
+    """
 
     def __init__(self, statement: Statement) -> None:
         self._statement = statement

@@ -44,10 +44,11 @@ def select(
     instead: Mapping[tuple[str, str], str] = MappingProxyType({}),
     absent: str | None = None,
 ) -> str:
-    """Return the SQL for all possible rows of one query, or of several joined.
+    """Return SQL for every row that the joined queries can produce, whichever values the solver chooses.
 
-    ``instead`` names other tables of choices, by table and column. The table with the alias ``absent`` is
-    replaced by one row of NULLs, as in a LEFT JOIN without a match.
+    Each column that the solver decides has a table of candidate values; ``instead`` overrides its name, by
+    table and column. The table with the alias ``absent`` is replaced by one row of NULLs, as in a LEFT JOIN
+    without a match.
     """
     tables, where = [], []
     for query in queries:

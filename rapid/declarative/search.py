@@ -333,10 +333,10 @@ class Search:
         return [value for (value,) in self._snapshot.db.execute(f"SELECT value FROM {table} ORDER BY value")]
 
     def _is_proven(self, cells: Collection[Cell], scope: Scope | None, bounds: Sequence[float]) -> bool:
-        """Update the objectives' bounds, and return whether only changes within ``cells`` can help.
+        """Return whether changing a decision outside ``cells`` provably cannot improve the best plan.
 
-        That is so if any other change lowers an objective that has reached its bound, as have all earlier
-        objectives.
+        That is so if each such change lowers an objective that is at its upper bound, and all objectives of
+        higher priority are at theirs. This method also updates the upper bounds.
         """
         assert self._best is not None, "there is a plan"
         self._judge.place(self._best.values)

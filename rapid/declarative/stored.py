@@ -36,7 +36,10 @@ CREATE TABLE IF NOT EXISTS placed_moves (
 
 
 def require_format(db: Database) -> bool:
-    """Return whether the tables record their format. Raises :class:`StateError` for an unknown one."""
+    """Return whether the database records a format version for the tables that store placement plans.
+
+    Raises :class:`StateError` if this release cannot read that version.
+    """
     if db.describe("placed_format") is None:
         return False
     ((version,),) = db.execute("SELECT max(version) FROM placed_format")
@@ -49,7 +52,7 @@ def require_format(db: Database) -> bool:
 
 
 def create_tables(db: Database) -> None:
-    """Create the tables that are missing, and record their format."""
+    """Create any missing tables that store placement plans, and record their format version."""
     with db.reading():
         # without the write lock, which the leader holds while it solves
         if require_format(db) and db.describe("placed") and db.describe("placed_moves"):

@@ -47,7 +47,7 @@ class Item:
     """The position of the value in the row."""
 
     def __call__(self, rows: Sequence[Row]) -> Value:
-        """Return the value in the first row."""
+        """Return the value that SQLite has computed for this expression in the first of these rows."""
         value: Value = rows[0][1][self.at]
         return value
 
@@ -108,7 +108,10 @@ class Values:
 
 
 def orders(node: exp.Expr, a: Linear, b: Linear) -> list[tuple[Linear, float]]:
-    """Return the limits ``expression <= number`` that express a comparison; for != they express equality."""
+    """Translate a SQL comparison of ``a`` and ``b`` into pairs that mean ``expression <= number``.
+
+    For ``!=`` the pairs express equality, which the caller negates.
+    """
     less, more = a.plus(b, -1), b.plus(a, -1)
     if isinstance(node, exp.LTE):
         return [(less, 0)]

@@ -102,9 +102,10 @@ class Credibility:
         return [member for member, reports in self._unreached.items() if reports.unreached_by]
 
     def _has_trusted_quota(self, reports: SubjectReports) -> bool:
-        """Return whether ``l`` rings are reported by observers that are reported on fewer rings themselves.
+        """Return whether observers that seem healthier than the subject report it on at least ``l`` rings.
 
-        Joins and leaves do not depend on the observers' own links, so their reports always count.
+        An observer seems healthier if it is itself reported on fewer rings than the subject. Joins and leaves
+        do not depend on the observers' own links, so their reports always count.
         """
         if not reports.removes:
             return True

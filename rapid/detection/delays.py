@@ -132,9 +132,10 @@ class Delays:
         return self._limit + TIMEOUT_PER_LAG * min(self._lateness, self._limit) if self._lateness else 0.0
 
     def count_failures(self, edge: Edge, now: float, *, refused: bool) -> int:
-        """Return how many failures to count for one failed probe, since lag has delayed the next probes.
+        """Return how many failures one failed probe counts as, so that lag does not slow down detection.
 
-        The first failure in a row stands only for itself, since lag explains the time that it has taken.
+        A failed probe also stands for the probes that were due meanwhile. The first failure in a row counts
+        once, since lag explains the time that it has taken.
         """
         due = 1.0
         if refused and not edge.faulty:
@@ -156,12 +157,12 @@ class Delays:
         return self._late[subject] > 0
 
     def skipped_probes(self, now: float) -> int:
-        """Return the number of intervals to skip; on an overloaded machine, probes are most of the load."""
+        """Return how many probe intervals a lagging member skips, since probes are most of its load."""
         return min(int(self._probe_lag(now) / LAG_PER_SKIPPED_PROBE), MAX_SKIPPED_PROBES)
 
     @property
     def probe_pause(self) -> float:
-        """The further pause before the next probe of a subject that has answered."""
+        """The extra seconds before the next probe of a responsive subject, while overload queues messages."""
         if not self.queueing:
             return 0.0
         usual = sorted(self._timer_delays)[len(self._timer_delays) * 3 // 4]
@@ -174,7 +175,10 @@ class Delays:
     # -- gossip and agreement
 
     def lag(self, now: float) -> float:
-        """Return the longest recent delay, which fades with time, or the queueing if that is longer."""
+        """Return this member's lag in seconds: its longest recent timer delay, which fades with time.
+
+        If messages wait longer than that in queues, return their waiting time, up to ``probe_timeout``.
+        """
         return max(self._recent_lag(now), min(self.queueing, self._limit))
 
     def gossip_pause(self, now: float) -> float:
@@ -226,7 +230,11 @@ class Delays:
 
     @property
     def _slow_minority(self) -> int:
-        """How many late subjects to ignore. Among few members, a slow minority can be most subjects."""
+        """How many slow subjects to ignore when judging whether this member's answers are late in general.
+
+        In a cluster of fewer than K members, a slow minority can be most of the subjects. Otherwise this is
+        0.
+        """
         return self.links.minority if self._size < self._settings.k else 0
 
     def _recent_lag(self, now: float) -> float:

@@ -90,7 +90,7 @@ class Edge:
 
     @property
     def missing(self) -> AlertReason:
-        """The reason for a timed-out probe: no answer to either message, or no passed health check."""
+        """The alert reason for a probe timeout: SILENT if its resend got no answer either, else UNHEALTHY."""
         return AlertReason.SILENT if self.phase == PROBED_TWICE and not self.acked else AlertReason.UNHEALTHY
 
     def take_round_trip(self, sequence: int, now: float) -> float | None:

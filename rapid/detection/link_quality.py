@@ -203,10 +203,11 @@ class LinkQuality:
     def measure_noise(
         self, now: float, besides: Endpoint | None = None, reported_at: float | None = None
     ) -> float:
-        """Return the mean trouble of the ordinary subjects other than ``besides``, or 0 in a calm network.
+        """Return the network's noise: the subjects' mean score for late and missed probes, or 0 if calm.
 
-        A quarter of them must have trouble, and one must have answered late since the trouble of ``besides``
-        began. So a crash or a partition is no noise, and neither is a spike that has passed.
+        ``besides`` and any group of much worse subjects are left out. A quarter of the rest must have a
+        score, and one must have answered late since ``besides`` began to fail. So a crash or a partition is
+        no noise, and neither is a spike that has passed.
         """
         ordinary = self._find_ordinary(besides)
         troubles = [history.trouble for history in ordinary if history.trouble]
@@ -240,7 +241,7 @@ class LinkQuality:
         return self._degraded
 
     def _limit_excuse(self, history: _History) -> float:
-        """Return when noise stops excusing a subject."""
+        """Return the time after which a subject's missed probes count against it even in a noisy network."""
         return min(history.silent_since + self._patience, history.failing_since + 2 * self._patience)
 
     def _find_onset(self, subject: Endpoint | None, now: float, reported_at: float | None) -> float:
@@ -252,7 +253,11 @@ class LinkQuality:
         return min((history.silent_since, now, *history.missed_at))
 
     def _find_ordinary(self, besides: Endpoint | None) -> list[_History]:
-        """Return the histories of all subjects but ``besides``, without a faulty group like a slow zone."""
+        """Return the probe histories from which to measure the network's noise.
+
+        That excludes ``besides``, and any group of subjects that is much worse than the rest, like a slow
+        zone.
+        """
         others = [history for subject, history in self._histories.items() if subject != besides]
         others.sort(key=lambda other: other.trouble)
         for rest in range(1, len(others)):
@@ -271,15 +276,19 @@ class LinkQuality:
 
 
 def _is_calm(troubles: Collection[int], subjects: int) -> bool:
-    """Return whether too few of these subjects have trouble, or too little, to call it noise."""
+    """Return whether late and missed probes are too rare to blame the network.
+
+    ``troubles`` has a score for each of the ``subjects`` that had any.
+    """
     return len(troubles) < subjects // 4 or sum(troubles) < LEAST_NOISE
 
 
 def _is_faulty_group(by_trouble: list[_History], rest: int) -> bool:
-    """Return whether the subjects from index ``rest`` on have ``WORSE`` times the trouble of the others.
+    """Return whether the worst subjects miss or delay so many more probes that noise cannot explain it.
 
-    Packet loss often spares a few subjects by chance, so the smaller the rest is, the more trouble the group
-    needs, unless most of it is slow.
+    ``by_trouble`` is sorted from best to worst, and the group begins at index ``rest``. Its scores must be
+    ``WORSE`` times those of the others. Packet loss often spares a few subjects by chance, so the fewer the
+    others are, the higher the group must score, unless most of it is slow.
     """
     least = by_trouble[rest].trouble
     return least >= WORSE * max(1, by_trouble[rest - 1].trouble) and (

@@ -74,7 +74,10 @@ class Pacing:
     # -- ticks
 
     def align(self, size: int) -> None:
-        """Align this member's probe times with its group's. The groups of a cluster are evenly spaced."""
+        """Set this member's offset in the probe cycle, to spread the probes of ``size`` members over time.
+
+        Members form evenly spaced groups, and the members of a group probe simultaneously.
+        """
         if self._tick_origin is not None:
             period = 2 * self._settings.probe_interval
             groups = 1 + floor(size * TIMEOUT_PER_MEMBER / self._settings.probe_timeout)
@@ -95,10 +98,10 @@ class Pacing:
         return now + slow_start.stagger(spread, interval, self._share)
 
     def after_turn(self, probed: Edge, edges: Iterable[Edge], now: float) -> float:
-        """Return when to send the next new subject its first probe, after a mass join (``slow_start.py``).
+        """Return when to probe the next new subject: after a mass join, a member connects to one at a time.
 
-        With L observers connected, the root learns of any failure and asks the others. So from then on, a
-        busy member skips as many intervals between its connections as between its probes.
+        Once L observers are connected, the convergecast's root learns of any failure and asks the others. So
+        from then on, a busy member skips as many intervals between its connections as between its probes.
         """
         interval = self._settings.probe_interval
         turn = min(slow_start.ROUND_TRIPS * (now - probed.sent_at), interval)
@@ -141,7 +144,7 @@ class Pacing:
         self._change_expected_until = now + self._settings.probe_interval
 
     def defer_while_busy(self, edges: Iterable[Edge], now: float) -> float:
-        """Defer the probes of reliable subjects anew, in proportion to the lag. Return the next tick."""
+        """Let a busy member postpone its probes of responsive subjects again; return the next probe time."""
         seconds = self._delays.skipped_probes(now) * self._settings.probe_interval
         if seconds:
             self._change_expected_until = now + seconds

@@ -16,7 +16,10 @@ FEW_MEMBERS = 7
 
 
 class RoutineChanges:
-    """The routine changes of one epoch, in a cluster of ``size`` members."""
+    """Tracks an epoch's changes that may bypass unstable subjects: updates, writes and some leaves.
+
+    Leaves qualify only if the cluster's ``size`` is small.
+    """
 
     def __init__(self, size: int) -> None:
         self._size = size

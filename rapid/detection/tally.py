@@ -122,10 +122,11 @@ class Tally:
         return [one.endpoint for one in failed if not self.has_refused((one.endpoint, one.node_id))]
 
     def reveals_others(self, subject: Endpoint) -> bool:
-        """Return whether this subject can be reported without waiting for a simultaneous failure.
+        """Return whether to report a failed subject without waiting to see if another member has failed too.
 
-        That holds if no other member is reported, and the observers without which the subject cannot become
-        stable also hold ``l`` rings of each other member. They would then report a second failure too.
+        The wait is needless if no other member is reported, and the observers whose reports the subject needs
+        to become stable also observe each other member on ``l`` rings. They would report a second failure
+        too.
         """
         view = self._configuration
         held = Counter(view.observers(subject))

@@ -45,7 +45,7 @@ ALERTED = (
 
 
 def counters_of(cluster: AnyCluster) -> dict[str, int]:
-    """Return ``cluster.stats`` with the counters that alert rules need."""
+    """Return ``cluster.stats``, adding a 0 for each missing counter that monitoring alerts depend on."""
     return {**dict.fromkeys(ALERTED, 0), **cluster.stats}
 
 

@@ -140,7 +140,7 @@ class TopicMember:
         opening.result()
 
     def _is_stale(self) -> bool:
-        """Return whether the sender must be replaced: it was removed, has no workers, or now votes."""
+        """Return whether to replace the send-only member: it was removed, lost all workers, or votes."""
         if (sender := self._sender) is None:
             return False
         return not self._has_cluster(sender) or _votes(sender)

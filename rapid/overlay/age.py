@@ -29,9 +29,9 @@ def find_joined(member: Member) -> float:
 
 
 def mark_founder(member: Member) -> Member:
-    """Return a founder with version 1 as its announced age, if it announces one.
+    """Return a cluster's founder with metadata saying that it joined in view 1, if it publishes its age.
 
-    An update could be decided later than a joiner's, who would then seem older.
+    If the founder published that in a later update, a joiner's update could come first and seem older.
     """
     if AGE_KEY not in member.metadata:
         return member

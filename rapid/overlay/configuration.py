@@ -183,7 +183,10 @@ class Configuration:
 
     @cached_property
     def has_packed_offers(self) -> bool:
-        """Whether a member exceeds the metadata that members below ``LEVEL_PACKED_OFFERS`` accept."""
+        """Whether any member has so many offers that older releases would reject its metadata as too large.
+
+        Such metadata needs ``LEVEL_PACKED_OFFERS``.
+        """
         return any(self.summarise_metadata(have_packed_offers))
 
     def write_problem(self, write: Value) -> str | None:
@@ -245,7 +248,7 @@ class Configuration:
 
     @cached_property
     def _voters_before(self) -> list[int]:
-        """The number of voters before each page."""
+        """For each page (a run of consecutive members on ring 0), the number of voters on earlier pages."""
         return [0, *accumulate(self.summarise(count_votes))]
 
     def voter_index(self, endpoint: Endpoint) -> int | None:
@@ -291,12 +294,12 @@ class Configuration:
         return sum(not removal.left and self.votes(removal.endpoint) for removal in removed)
 
     def _locate(self, endpoint: Endpoint) -> int:
-        """Return the index of the page that this endpoint belongs to."""
+        """Return the index of the page (a run of consecutive members on ring 0) for this endpoint."""
         return self.rings[0].locate(ring_keys(endpoint, self.k)[0]) if len(self._pages) > 1 else 0
 
     @cached_property
     def _members_before(self) -> list[int]:
-        """The number of members before each page."""
+        """For each page (a run of consecutive members on ring 0), the number of members on earlier pages."""
         return [0, *accumulate(self.summarise(len))]
 
     def index(self, endpoint: Endpoint) -> int | None:

@@ -19,7 +19,10 @@ Summary = Callable[[tuple[Member, ...]], _T]
 
 
 class Page(dict[Summary[Any], Any]):
-    """The members of one block of ring 0. ``page[summary]`` computes ``summary(page.members)`` once."""
+    """A run of consecutive members on ring 0, which caches the results of functions over those members.
+
+    ``page[summary]`` computes ``summary(page.members)`` once.
+    """
 
     __slots__ = ("block", "members")
 
@@ -43,7 +46,10 @@ def make_pages(
     summaries: Sequence[Summary[Any]],
     known: Iterable[Page] = (),
 ) -> Work[list[Page]]:
-    """Return a page for each block of ring 0: a ``known`` one, or a new one with these summaries computed."""
+    """Divide the members into one :class:`Page` for each block of ring 0, reusing ``known`` pages.
+
+    If there are several pages, each new one computes and caches the functions in ``summaries``.
+    """
     by_block = {page.block: page for page in known}
     pages = []
     for block in ring.blocks:

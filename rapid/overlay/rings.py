@@ -78,9 +78,10 @@ def key_columns(endpoints: Sequence[Endpoint], k: int) -> Iterator[Sequence[int]
 
 
 def _hash_column(parts: list[_T], encode: Callable[[_T], bytes], factor: int, k: int) -> Iterator[int]:
-    """Yield the hashes of these parts times ``factor`` for each ring, side by side in one integer.
+    """Hash the hosts or ports of many endpoints, and yield one large integer for each of the K rings.
 
-    One multiplication or addition then serves all endpoints.
+    The integer holds every hash times ``factor``, side by side, so one multiplication or addition serves all
+    endpoints.
     """
     if parts.count(parts[0]) == len(parts):  # most clusters have one port, or one host
         ones = int.from_bytes((1).to_bytes(_LANE) * len(parts))

@@ -38,7 +38,7 @@ def find_level(members: tuple[Member, ...]) -> int:
 
 
 def have_packed_offers(members: Iterable[Member]) -> bool:
-    """Return whether one of the members needs ``LEVEL_PACKED_OFFERS`` for its offers."""
+    """Return whether any member has the metadata entry that packs many offers into one value."""
     return any(PACKED_OFFERS in member.metadata for member in members)
 
 

@@ -55,7 +55,7 @@ def read_header(raw: pb.Header, sender: Endpoint) -> Header:
 
 
 def assembly(header: Header) -> Assembly:
-    """Return a new assembly for the message with this header."""
+    """Return an object that rebuilds the large message with this header from its pieces."""
     return next(known for known in _KINDS.values() if known.kind is header.kind)(header)
 
 

@@ -128,7 +128,7 @@ class ByteBudget:
 
 
 def accept_all(_: Header) -> str | None:
-    """Accept every large message: the default for ``refusal``."""
+    """Return no reason to refuse a large message: the default header check of :class:`FrameReader`."""
     return None
 
 

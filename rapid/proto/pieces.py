@@ -154,7 +154,7 @@ class _Fragment:
 
 
 class _Group(NamedTuple):
-    """Changes that stay in one piece, with their size in bytes and their units of work."""
+    """Changes of a cut that travel in one piece of a large message, with their size and decoding cost."""
 
     changes: Sequence[_Change]
     size: int
@@ -183,7 +183,10 @@ class _Runs:
     def of(
         self, items: Iterable[_Item], size: Callable[[_Item], int], units: Callable[[_Item], int]
     ) -> list[tuple[int, list[_Item]]]:
-        """Split items into runs, given functions for an item's size and work."""
+        """Split items into lists that each fit into one piece of a large message; return each with its size.
+
+        ``size`` returns an item's bytes, and ``units`` its decoding cost.
+        """
         runs: list[tuple[int, list[_Item]]] = []
         room, taken, run = self._limit, 0, list[_Item]()
         for item in items:
@@ -222,7 +225,7 @@ class _Runs:
         return [(size, [*chain.from_iterable(group.changes for group in run)]) for size, run in runs]
 
     def of_cuts(self, cuts: Iterable[Cut]) -> list[tuple[int, list[_Fragment]]]:
-        """Split cuts into runs of fragments. A large cut continues in the next run."""
+        """Split cuts into lists that each fit one piece of a large message; a large cut spans several."""
         runs: list[tuple[int, list[_Fragment]]] = []
         room, taken, run = self._limit, 0, list[_Fragment]()
         for cut in cuts:
@@ -339,7 +342,10 @@ def _forced_pieces(message: NewClusterForced, runs: list[tuple[int, list[Member 
 
 
 def _pack_run(message: Snapshot | NewClusterForced, number: int, run: list[Member | Part]) -> pb.Snapshot:
-    """Pack one run of a configuration. The first run also carries its id, version and digest."""
+    """Build piece ``number`` of a large configuration from some of its members, seats and agreed values.
+
+    The first piece also carries the configuration's id, version and digest.
+    """
     configuration, processes = message.configuration, [item for item in run if isinstance(item, Member)]
     part = pb.Snapshot(
         seats=[values.member(process) for process in processes if process.endpoint not in configuration],
@@ -356,7 +362,7 @@ def _pack_run(message: Snapshot | NewClusterForced, number: int, run: list[Membe
 def _pieces(
     make: Callable[[int, list[Any]], pb.Message], runs: Iterable[tuple[int, list[Any]]]
 ) -> list[_Piece]:
-    """Make a piece for each run, or a single piece without items when there are no runs."""
+    """Return a large message's pieces: one for each list of items in ``runs``, or a single empty one."""
     found = list(runs) or [(0, [])]
     return [_Piece(_FIELDS + size, partial(make, number, run)) for number, (size, run) in enumerate(found)]
 

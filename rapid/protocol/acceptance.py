@@ -66,9 +66,9 @@ def _anyone(header: Header, here: AcceptanceContext) -> str | None:
 
 
 def _to_a_joiner(header: Header, here: AcceptanceContext) -> str | None:
-    """Accept replies from peers that this process asked or was referred to.
+    """Return a reason to refuse a join reply from a peer that this joiner neither asked nor was sent to.
 
-    Outside a join they have no effect.
+    Return None otherwise, and also outside a join, when such a reply has no effect.
     """
     if here.attempt is None or here.attempt.expects(header.sender):
         return None
@@ -93,7 +93,10 @@ def _of_a_member(name: str) -> Callable[[Header, AcceptanceContext], str | None]
 
 
 def _decided(header: Header, here: AcceptanceContext) -> str | None:
-    """Apply the rule for a decision. After all members have left together, any former member may send one."""
+    """Return the reason to refuse a message that announces a decided cut, or None.
+
+    After all members have left together, any former member may send one.
+    """
     view = here.configuration
     have_all_left = view is not None and header.cluster_id == view.cluster_id and not view.voter_count
     return None if have_all_left and here.knows(header.sender) else _DECISION(header, here)
@@ -153,7 +156,10 @@ def _answer(name: str) -> Callable[[Header, AcceptanceContext], str | None]:
 
 
 def _new_cluster_forced(header: Header, here: AcceptanceContext) -> str | None:
-    """Accept the notice from current and former members, and from seeds."""
+    """Return the reason to refuse a notice that a peer has forced a new cluster, or None.
+
+    Only current members, former members and seeds may send one.
+    """
     view = here.configuration
     if view is None or here.epoch is None or header.k != here.k:
         return "new_cluster_without_member"

@@ -77,7 +77,7 @@ class CatchUp:
     # -- when this member is behind
 
     def ask(self, peer: Endpoint, view: Configuration, node_id: NodeId, now: float) -> None:
-        """Ask a peer that is ahead, at most once per ``probe_retry``."""
+        """Request the missed views from a peer that has a newer one, at most once per ``probe_retry``."""
         pause = self._settings.probe_retry
         asked = self._asked_at if peer in view else self._strangers
         while (first := next(iter(asked), None)) is not None and asked[first] + pause <= now:
@@ -100,7 +100,7 @@ class CatchUp:
         return self._requested.get(peer, -inf) + self._settings.join_timeout > now
 
     def keep(self, batch: GossipBatch) -> None:
-        """Keep the gossip of a later epoch."""
+        """Buffer a gossip batch about a view that this member has not installed, within a memory limit."""
         size = _size(batch)
         self._future.append((batch, size))
         self._future_size += size
@@ -139,7 +139,7 @@ class CatchUp:
                 self._outbox.answer(token, request.sender, missed)
 
     def remind(self, batch: GossipBatch) -> None:
-        """Tell a member of the former cluster what was decided in the epoch of its gossip.
+        """Answer gossip from a cluster that this process has left with the cut decided in that epoch.
 
         This process may have cast the deciding vote on its own departure, and that message may be lost.
         """
@@ -162,7 +162,10 @@ class CatchUp:
     # -- when both are in the same epoch
 
     def compare(self, peer: Endpoint, digest: int, epoch: Epoch) -> None:
-        """Exchange all gossip with a peer if the same two digests have differed twice in a row."""
+        """Exchange all gossip with a voter whose gossip digest shows that one side has missed entries.
+
+        The same two digests must differ twice in a row, because entries may still be on their way.
+        """
         own_digest = epoch.gossip.digest
         # members without a vote do not receive the gossip of others, nor do any before it is flooded
         floods = epoch.gossip.divert is None and epoch.votes and epoch.configuration.votes(peer)
@@ -188,7 +191,7 @@ def _size(batch: GossipBatch) -> int:
 
 
 def _first(cuts: tuple[Cut, ...]) -> tuple[Cut, ...]:
-    """Return the leading cuts that fit into one answer."""
+    """Return as many of the first cuts as fit into one response to a member that has missed views."""
     room = CUTS_ROOM
     for count, cut in enumerate(cuts[:CUTS_LIMIT]):
         room -= memory_size.of_cut(cut)

@@ -99,7 +99,7 @@ class Identity:
         self.member = member
 
     def want(self, update: Member | None) -> None:
-        """Set the update to request, under the present node id; None requests none."""
+        """Set the member record that this process asks the cluster to adopt; None requests no update."""
         self.wanted = update and replace(update, node_id=self.member.node_id)
 
     def renew(self) -> None:
@@ -203,7 +203,10 @@ class Context:
         return self.options.durable and votes and view is not None and view.is_durable
 
     def decide_work(self, now: float) -> Rule:
-        """Return the rule that says whether this member's cluster may work."""
+        """Return whether exclusive work may run, as the rule that permits or forbids it.
+
+        The cluster may have to wait for its witness, for the end of an embargo, or for answers from seeds.
+        """
         awaits_witness = self.witness is not None and not self.witness.is_cleared(now)
         embargo = self.embargo
         return decide(ClusterFacts(awaits_witness, now < embargo.until, bool(embargo.awaited_seeds)))
@@ -217,7 +220,7 @@ class Context:
         return before
 
     def set_seeds(self, seeds: Iterable[Endpoint]) -> None:
-        """Record the result of a lookup."""
+        """Replace the seed addresses with the result of the latest seed lookup."""
         self.seeds, self.has_discovery = tuple(dict.fromkeys(seeds)), True
 
     def is_known(self, endpoint: Endpoint) -> bool:

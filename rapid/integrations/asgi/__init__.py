@@ -248,9 +248,10 @@ class ShardMiddleware:
         return self._is_stream is not None and self._is_stream(scope)
 
     def _accepts_events(self, scope: Scope) -> bool:
-        """Return whether a request accepts server-sent events, and no ``stream`` function decides.
+        """Return whether a request accepts server-sent events, so that its response may become a stream.
 
-        The request is handled as an ordinary one until its response turns out to be a stream.
+        Always False if the user has passed a ``stream`` function to identify streams. Such a request is
+        buffered like any other until its response turns out to be a stream.
         """
         return self._is_stream is None and accepts_events(scope)
 
@@ -460,9 +461,11 @@ class ShardMiddleware:
     async def _serve_there(
         self, shard: Any, client: Client, trace: Trace, owner: rapid.Member, seconds: float
     ) -> bytes:
-        """Relay a connection to the owner, or return its answer ``FULL`` or ``ORDINARY``.
+        """Relay a WebSocket or a stream between its client and the member that owns the shard.
 
-        An owner of release 0.3.0 never answers ``ORDINARY``, because it can stream events only this way.
+        The owner may decline. Then return its answer: ``FULL`` if it has too many connections, or
+        ``ORDINARY`` if it wants a buffered request instead. An owner of release 0.3.0 never answers
+        ``ORDINARY``, because it can stream events only this way.
 
         Raises :class:`NotExecuted` when another attempt may succeed.
         """
@@ -534,9 +537,10 @@ class ShardMiddleware:
 
 
 def _shares_url(owner: rapid.Member, me: rapid.Member) -> bool:
-    """Return whether two members publish the same ``url``, or name the same server by it.
+    """Return whether two members publish the same ``url``, so that a redirect between them is useless.
 
-    Replicas with the same wildcard forward too: their clients may be unable to reach the members' hosts.
+    The URLs are compared both before and after a wildcard host is replaced: clients of replicas with the same
+    wildcard may be unable to reach the members' hosts.
     """
     mine, theirs = (
         {url.rstrip("/") for url in (one.metadata.get("url", ""), service_url(one, "url"))}

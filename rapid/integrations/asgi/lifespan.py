@@ -11,7 +11,10 @@ from rapid.integrations.asgi.messages import Application, Message, Scope
 
 
 def lacks_lifespan(scope: Scope) -> bool:
-    """Return whether a connection comes straight from daphne. A mounted application has a ``router``."""
+    """Return whether a connection comes straight from the daphne server, which sends no lifespan events.
+
+    A scope with a ``router`` comes through an outer application instead.
+    """
     return "state" not in scope and "router" not in scope and "daphne.server" in sys.modules
 
 

@@ -203,7 +203,10 @@ class Owner:
         return repr(shard) in self._terms and (owner is None or owner.node_id == self._cluster.node_id)
 
     async def handle(self, shard: Any, payload: bytes, token: rapid.FencingToken) -> bytes:
-        """Run an ordinary request, and return its whole response, or ``STREAM``."""
+        """Run an encoded HTTP request on its shard's owner, and return the whole encoded response.
+
+        Return the marker ``STREAM`` instead if the application begins to stream its response.
+        """
         scope, body = self._decode(payload)
         forwarding = scope.pop("rapid", {})
         self._complete(scope, self._lifespan["state"], shard, token)
@@ -398,7 +401,10 @@ def has_moved(task: _Task) -> bool:
 
 
 def check_end(task: _Task) -> bytes:
-    """Return ``MOVED`` or ``DONE`` for a connection's task, or raise the application's exception."""
+    """Return how the finished task of a WebSocket or a stream ended, or raise the application's exception.
+
+    The result is ``MOVED`` if the task was cancelled or lost its shard's lease, and otherwise ``DONE``.
+    """
     if has_moved(task):
         return MOVED
     if (error := task.result()) is not None:

@@ -51,7 +51,10 @@ _NUMBERS = 1 << 32
 
 
 class Tunnel:
-    """One end of a tunnel. Only one task may receive."""
+    """One end of an ordered, flow-controlled message channel between two members.
+
+    Only one task may receive.
+    """
 
     def __init__(self, tunnels: Tunnels, tunnel_id: int) -> None:
         self.id = tunnel_id
@@ -178,14 +181,17 @@ class _Link:
             tunnel.ping()
 
     def give_up(self) -> None:
-        """Break all tunnels, and keep only the frames that tell the peer so."""
+        """Close all tunnels to this peer, and drop all queued frames except the notices of their end."""
         for tunnel in list(self.tunnels.values()):
             tunnel.close()
         self.frames = deque(frame for frame in self.frames if _FRAME.unpack_from(frame)[2] == _END)
 
 
 class Tunnels:
-    """The tunnels of one service on this member. Create it on the event loop that uses it."""
+    """Opens and serves one service's tunnels: ordered message channels between this member and others.
+
+    Create it on the event loop that uses it.
+    """
 
     def __init__(self, services: Services, service: str) -> None:
         self.by_id: dict[int, Tunnel] = {}

@@ -92,7 +92,7 @@ class BulkJoin:
     # -- requests of joiners
 
     def on_asked(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
-        """Count a compatible joiner towards the crowd, and let the batch wait for it."""
+        """Record a valid join request, and delay the next cut of joiners so that it includes this one."""
         if self.crowd.add(request, token, now):
             self._expect(request.sender, now)
             self._settle(now)
@@ -222,7 +222,7 @@ class BulkJoin:
         self._settle(now)
 
     def close(self) -> None:
-        """Discard the crowd and the cohort when the membership ends."""
+        """Forget all waiting joiners and stop verifying them, because this process's membership has ended."""
         self._epoch = self._attempt = self._sponsor = None
         self._intake.interrupt()
         self._backlog.clear()
@@ -240,7 +240,10 @@ class BulkJoin:
 
     @property
     def _upstream(self) -> Endpoint | None:
-        """The process that takes verified joiners from this one; None at the collector."""
+        """The process to which this seed passes verified joiners; None if it admits them itself.
+
+        A member passes them to the first voter. A seed that is still joining passes them to its own contact.
+        """
         if self._epoch is None:
             return None if self._attempt is None else self._attempt.contact
         collector = self._epoch.configuration.voters[0]
@@ -272,7 +275,7 @@ class BulkJoin:
         self._repair_at = now + 2 * self._intake.quiet_time(self.size, now) if self.size else inf
 
     def _settle(self, now: float) -> None:
-        """Pass verified joiners on, and compute ``due``."""
+        """Forward newly verified joiners towards the voter that admits them, and set the wake-up time."""
         sponsor = self._sponsor
         if sponsor is not None and (sponsor.verified or sponsor.unannounced):
             self._pass_on(sponsor, now)

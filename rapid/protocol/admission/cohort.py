@@ -80,7 +80,7 @@ class Cohort:
         self._unverified.pop(entry.member.endpoint, None)
 
     def place(self, newcomer: Entry) -> list[Entry]:
-        """Make a joiner the root of a tree, and return the joiners that it has to probe."""
+        """Make a new joiner the sponsor of earlier ones if enough lack one; return those it must probe."""
         full = next((height for height in range(HEIGHT) if len(self._roots[height]) >= FANOUT), None)
         if full is None:
             self._roots[0].append(newcomer)
@@ -92,7 +92,10 @@ class Cohort:
         return self._present(entries)
 
     def take_roots(self, least: int = 0) -> list[Entry]:
-        """Return the roots of the trees of at least this height, which stop growing."""
+        """Return the unsponsored joiners that head a sponsor tree of height ``least`` or more.
+
+        The caller probes them, so no later joiner becomes their sponsor.
+        """
         roots = [root for level in self._roots[least:] for root in level]
         self._roots[least:] = [[] for _ in range(least, HEIGHT + 1)]
         return self._present(roots)
@@ -102,7 +105,10 @@ class Cohort:
         return [entry for entry in entries if self._unverified.get(entry.member.endpoint) is entry]
 
     def confirm(self, entry: Entry, sponsor: Entry | None) -> list[Entry]:
-        """Record that a sponsor, or this process, has reached a joiner. Return all that this verifies."""
+        """Record that a joiner has answered its sponsor (None: this process); return the newly verified.
+
+        A joiner is verified once a chain of answered probes leads to it from this process.
+        """
         if not self._present([entry]) or (entry.reached and entry.sponsor is sponsor):
             return []
         entry.reached, entry.sponsor = True, sponsor
@@ -118,7 +124,7 @@ class Cohort:
         return verified
 
     def stranded(self) -> list[Entry]:
-        """Return the joiners at which a chain is broken: their sponsor is silent or was not reached."""
+        """Return the unverified joiners whose sponsor has not reached them, or is unreached or gone."""
         return [
             entry
             for entry in self._unverified.values()

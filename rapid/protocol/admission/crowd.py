@@ -16,10 +16,10 @@ LIMIT = 1 << 15
 
 
 def needs_no_alerts(joiners: int, level: int) -> bool:
-    """Return whether a proposal with this many joiners travels without alerts, and voters adopt it as is.
+    """Return whether a proposal admits a mass join, so that voters adopt it without seeing its alerts.
 
-    The collector makes a crowd's alerts alone, so they prove no more than its proposal. They cost far more,
-    and arrive in pieces, of which a voter would propose the first.
+    One voter makes all alerts of a mass join, so they prove no more than its proposal. They cost far more,
+    and arrive in pieces, of which another voter would propose the first.
     """
     return joiners > CROWD and level >= LEVEL_ANNOUNCED_CROWDS
 

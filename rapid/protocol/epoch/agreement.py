@@ -332,7 +332,7 @@ class Agreement:
         return self._configuration.problem(cut)
 
     def _is_plausible(self, rank: Rank) -> bool:
-        """Return whether to accept statements of this classic rank."""
+        """Return whether to accept a Paxos ballot (rank): its coordinator exists, and it is not far ahead."""
         limit = min(ROUND_LIMIT - 1, self.instance.highest_round + ROUNDS_AHEAD)
         if FAST.round < rank.round <= limit and rank.coordinator < self.instance.n:
             return self._keep_rank(rank)
@@ -340,7 +340,10 @@ class Agreement:
         return False
 
     def _keep_rank(self, rank: Rank) -> bool:
-        """Track a rank, evicting the lowest one beyond ``RANKS``. Return whether this rank was kept."""
+        """Track a Paxos ballot number (rank), and forget the lowest one if more than ``RANKS`` are tracked.
+
+        Return whether this rank was kept.
+        """
         if rank in self._ranks:
             return True
         self._ranks[rank] = None

@@ -35,7 +35,10 @@ class AlertBatch:
         return len(self._alerts)
 
     def follow(self, previous: AlertBatch, cut: Cut, now: float) -> None:
-        """Record the cut behind this view, so that one member's consecutive changes skip the long wait."""
+        """Note which member the last cut changed, so that an alert about its next change is sent sooner.
+
+        That applies only to a cut with a single change, and at most ``SERIES`` times in a row.
+        """
         self._series = previous._series + 1 if now < previous._single_from else 1
         changed = [one.endpoint for group in (cut.joined, cut.updated, cut.removed) for one in group]
         if len(changed) == 1 and self._series <= SERIES:

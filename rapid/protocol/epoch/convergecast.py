@@ -140,10 +140,10 @@ class Convergecast:
         return until if until > now else inf
 
     def list_followers(self, cut: Cut) -> list[Endpoint]:
-        """Return the members that got the proposal from this one, and so get the decision from it too.
+        """Return the members to notify of the decision: those to which this member passed the proposal.
 
-        While leases wait, the root adds its watchers. The list is empty if those routes may not reach
-        everybody. The caller then uses the gossip's neighbours.
+        While leases wait for the decision, the tree's root adds its observers. The list is empty if those
+        routes may not reach everybody. The caller then uses the gossip's neighbours.
         """
         size = self._configuration.size
         is_enough = size * (len(cut.removed) / size) ** PROPOSAL_FANOUT < UNTOLD
@@ -152,7 +152,10 @@ class Convergecast:
         return sorted(self.informed.union(watchers)) if is_enough and is_intact else []
 
     def on_batch(self, batch: GossipBatch, now: float) -> None:
-        """Note whether a peer's batch shows a flood or a living root, before its entries are merged."""
+        """Inspect a peer's batch before it is merged, and fall back to gossip if the peer has left the tree.
+
+        A batch from the tree's root shows that the root is alive, and may ask for a missing report.
+        """
         if not batch.collected:
             self._flood("peer", now)
         elif self.is_active and batch.sender == self._root:
@@ -170,11 +173,17 @@ class Convergecast:
             self.due = min(self.due, self._repair_at)
 
     def on_quorum_check(self, now: float) -> None:
-        """Start to flood, because the quorum check sends the full state, which makes its receiver flood."""
+        """Fall back from the tree to gossip, because the quorum check is about to send the full state.
+
+        That message makes its receiver fall back too.
+        """
         self._flood("quorum_check", now)
 
     def on_voters_silent(self, now: float) -> None:
-        """Flood the votes of a hopeless fast round. Leases would end before the root sees them stall."""
+        """Fall back from the tree to gossip, because too few voters answer for the fast round to succeed.
+
+        Leases would expire before the tree's root notices that the votes have stalled.
+        """
         if self._proposed is not None:
             self._flood("lease", now)
 
@@ -262,7 +271,10 @@ class Convergecast:
         return isinstance(entry, Vote) or entry.subject.endpoint not in (self._proposed or ())
 
     def _deadline(self, now: float) -> float:
-        """Return when to flood. That multiplies the load, so a busy member waits much longer."""
+        """Return when to give up on the tree and gossip all alerts and votes instead.
+
+        Gossip multiplies the load, so a busy member waits much longer.
+        """
         me, root = self._context.me, self._root
         is_near = root == me or root in self._configuration.subjects(me)
         stalled_at = self._advanced + (self._stall if is_near else self._silence) * self._delays.patience(now)
@@ -270,16 +282,19 @@ class Convergecast:
 
     @property
     def _silence(self) -> float:
-        """How long a member that stands in for a failed observer waits for a message from the root."""
+        """How long a member that does not observe the tree's root waits to hear from it, in seconds."""
         return min(self._stall, self._timeout / 2)
 
     @property
     def _latest(self) -> float:
-        """When any member floods, since the root and all its watchers may be unreachable."""
+        """The time at which any member falls back to gossip: the root and its observers may all be down."""
         return self._began + MAX_PATIENCE * self._timeout
 
     def _time_out(self, root: Endpoint, now: float) -> bool:
-        """Start to flood if this member is responsible for the timeout, and return whether it floods."""
+        """Handle the tree's timeout: fall back to gossip if this member is the root, or may give up on it.
+
+        Other members wait longer. Return whether this member now gossips.
+        """
         is_root = root == self._context.me
         if not (is_root or self._may_give_up(root, now)):
             self._ends_at = now + self._timeout / 2  # another voter may become the root
@@ -303,7 +318,7 @@ class Convergecast:
         return [one for one in dict.fromkeys(found) if one != root and one not in reported]
 
     def _flood(self, reason: str, now: float) -> None:
-        """Have the gossip flood all entries from now on. Idempotent."""
+        """Stop using the tree, and gossip all alerts and votes to the neighbours from now on. Idempotent."""
         if self.is_active:
             self._context.stats["gossip_floods"] += 1
             self._context.stats[f"flood_causes:{reason}"] += 1
@@ -315,12 +330,18 @@ class Convergecast:
 
     @property
     def _carries_much(self) -> bool:
-        """Whether this member's entries are worth a detour: any alerts before the proposal, or many votes."""
+        """Whether this member's alerts and votes are worth resending along a second route to the root.
+
+        That holds for any alerts before the proposal, and afterwards for many votes.
+        """
         votes = sum(entry.voters.bit_count() for entry in self._entries if isinstance(entry, Vote))
         return self._proposed is None or FEW_VOTES * votes >= self._configuration.voter_count
 
     def _send_detour(self, healthy: list[Endpoint], now: float) -> None:
-        """Send all entries to the next subject other than the parent. It passes on those that are new."""
+        """Resend this member's alerts and votes through another subject, in case its tree parent has failed.
+
+        Each call takes the next healthy subject, which passes on the entries that are new to it.
+        """
         others = [subject for subject in healthy if subject != self._parent]
         if others and self._entries and self._carries_much:
             self._context.stats["gossip_detours"] += 1
@@ -333,7 +354,10 @@ class Convergecast:
         self._gossip.send_collected(entries, [subject])
 
     def _pass_on(self, cut: Cut, source: Endpoint | None, healthy: list[Endpoint]) -> None:
-        """Send a proposal with its alerts. Other alerts stay behind, because they could block its voters."""
+        """Forward a proposal, with the alerts that support it, to a few healthy subjects.
+
+        Other alerts stay behind, because they could keep the receivers from voting for it.
+        """
         alerts = [alert for alert in self._gossip.alerts if not self._is_needed(alert)]
         targets = [subject for subject in healthy[:PROPOSAL_FANOUT] if subject != source]
         self._gossip.send_collected([*alerts, cut], targets)

@@ -329,7 +329,7 @@ class Epoch:
                 self._quorum_check.doubt(now)
 
     def offer_writes(self, now: float) -> None:
-        """Gossip this member's pending writes as soon as the epoch is old enough."""
+        """Gossip this member's pending writes of agreed values as soon as the epoch is old enough."""
         self._writes.schedule(now)
 
     # -- inputs
@@ -379,7 +379,10 @@ class Epoch:
             self._report_sweep(peer, now)
 
     def on_voters_silent(self, now: float) -> None:
-        """Flood the votes, because too few voters for a fast round answer this keeper's lease queries."""
+        """Spread the votes by gossip instead of the convergecast, because the fast round cannot succeed.
+
+        The keeper calls this when too few voters answer its lease queries.
+        """
         if self._convergecast is not None:
             self._convergecast.on_voters_silent(now)
 
@@ -489,7 +492,7 @@ class Epoch:
         self._evaluate(now)
 
     def _add_alert(self, alert: Alert, source: Endpoint | None, now: float) -> None:
-        """Validate an alert, then gossip its new part and pass that to the listener."""
+        """Validate and record an alert, then gossip the reports that are new and notify their consumers."""
         problem = self.detector.problem(alert)
         if problem is not None:
             self._stats[f"rejected:alert_{problem}"] += 1

@@ -115,7 +115,7 @@ class Gossip:
             self.due = min(self.due, now)
 
     def flood(self, now: float) -> None:
-        """Stop diverting entries, and send the neighbours all of them."""
+        """Switch from the convergecast's tree to plain gossip, and send the neighbours all entries."""
         self.divert = None
         self.due = now
 
@@ -158,7 +158,7 @@ class Gossip:
                 self.due = min(self.due, max(now, self._last + self._interval))
 
     def forget(self, rank: Rank) -> None:
-        """Discard the statements of this rank; the caller must not append them again."""
+        """Discard the Paxos messages of this ballot number (rank); the caller must not append them again."""
         for statement, bits in self._statements.pop(rank, {}).items():
             self.digest ^= _hash_bits(statement, bits)
         self._full_state.clear()
@@ -191,9 +191,9 @@ class Gossip:
                 self._send(neighbour, batch)
 
     def _record(self, alert: Alert) -> int:
-        """Record the alert, and return how it changes the digest.
+        """Record an alert, and return the bits to XOR into the digest by which peers compare their gossip.
 
-        The reports that it supersedes are removed from the digest.
+        The reports that the alert supersedes are removed from the digest.
         """
         subject = alert.subject
         # without the reason: reports that differ only in it are the same

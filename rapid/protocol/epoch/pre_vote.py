@@ -51,12 +51,12 @@ class PreVote:
 
     @property
     def waits(self) -> bool:
-        """Whether no majority has been heard from since the check began."""
+        """Whether this voter is checking that it can reach a majority, and has not heard from one yet."""
         return self.due < inf
 
     @property
     def unheard(self) -> list[Endpoint]:
-        """The voters that have not been heard from since the check began."""
+        """The voters that have not been heard from since this voter began to check for a majority."""
         return [voter for voter in self._configuration.voters if voter not in self._heard]
 
     def permits(self, silent: Collection[Endpoint]) -> bool:
@@ -67,10 +67,11 @@ class PreVote:
         return view.count_voters(reached) >= classic_quorum(view.voter_count)
 
     def detect_split(self, silent: Collection[Endpoint], now: float) -> None:
-        """Start the grace period of an outage if the removed and the reported voters leave no majority.
+        """Treat a likely network split as an outage, so that removals wait for connections to recover.
 
-        A split can end before the check is overdue. The first message from the other half then completes the
-        majority, although its sender is reported too. One grace period in an epoch bounds the delay.
+        A split is likely if the ``silent`` and the reported voters leave no majority. It can end before the
+        check for a majority is overdue. The first message from the other half then completes the majority,
+        although its sender is reported too. One grace period in an epoch bounds the delay.
         """
         if self._was_split or not self._is_widespread or not silent:
             return
@@ -100,7 +101,10 @@ class PreVote:
             self.on_heard(self._detector.list_reporters([alert.subject.endpoint], alert.rings), now)
 
     def review(self, now: float) -> None:
-        """Begin the check among many voters once a third of them are failing, or half are reported."""
+        """In a large cluster, begin to check for a majority once a third of the voters seem to have failed.
+
+        The check also begins when half of the voters are reported at all.
+        """
         view, interval = self._configuration, self._settings.probe_interval
         if self._is_mesh or 3 * len(self._suspects) < view.voter_count:
             return
@@ -113,7 +117,7 @@ class PreVote:
             self.on_heard(self._detector.list_reporters(reported), now)
 
     def on_heard(self, members: Collection[Endpoint], now: float) -> bool:
-        """Record messages or reports from these members, and return whether they end the wait."""
+        """Record that these members are alive, and return whether that completes the awaited majority."""
         view, delays = self._configuration, self._context.delays
         # the monitor may not have probed its other subjects yet, so they cannot be late
         were_asked = self.waits and any(one in self._suspects or not delays.watches(one) for one in members)

@@ -84,7 +84,11 @@ class Proposer:
 
     @property
     def may_propose(self) -> bool:
-        """Whether this voter may propose now: it has not yet, and waits for no delay and no root."""
+        """Whether this voter may propose a cut now.
+
+        It may not if it has proposed already, waits for further changes, or waits for the proposal of the
+        convergecast's root.
+        """
         if self._agreement.proposal is not None or self._delay.is_running:
             return False
         # it may have only a part of the root's alerts, since a large batch arrives in pieces
@@ -127,7 +131,10 @@ class Proposer:
             self._delay.due = now
 
     def on_alert(self, alert: Alert, now: float) -> None:
-        """Pass a new alert to the checks that can delay a proposal, and restart the routine timeout."""
+        """Pass a new alert to the checks that can delay a proposal, and extend the wait for further alerts.
+
+        After that wait, updates and writes bypass the unstable subjects.
+        """
         if alert.status in (Status.LEAVING, Status.UPDATED):
             subject = alert.subject.endpoint
             loses_vote = alert.status is Status.LEAVING or not alert.subject.votes
@@ -215,7 +222,7 @@ class Proposer:
         return any(self._delays.links.may_be_stalled(member, now) for member in silent)
 
     def _restart_routine_timeout(self, now: float) -> None:
-        """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""
+        """Set when updates and writes stop waiting for unstable subjects: soon after the latest alert."""
         routine, settings = self._detector.routine, self._settings
         if self._hurries and routine and not routine.is_hurried and self._agreement.proposal is None:
             self._routine_since = min(self._routine_since, now)
