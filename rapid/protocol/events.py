@@ -125,7 +125,9 @@ class VotersDropped:
 
 
 class Outranked(NamedTuple):
-    """For the status: the cluster grants no lease because ``rival`` outranks it. With None, that is over.
+    """A status event: this cluster grants no lease because the cluster ``rival`` outranks it.
+
+    A ``rival`` of None means that the cluster is no longer outranked.
 
     ``contact`` is a member of the rival. A ``recent`` cluster has never done exclusive work.
     """
@@ -151,6 +153,6 @@ class VotersMissing(NamedTuple):
 
 
 class NetworkQuality(NamedTuple):
-    """For the status: the network has become ``degraded``, or is no longer."""
+    """A status event: the network has become ``degraded``, or has recovered."""
 
     degraded: bool

@@ -9,7 +9,10 @@ from typing import NamedTuple
 
 
 class Rule(Enum):
-    """The rows of that table, in its order."""
+    """The reasons for and against founding a cluster or granting leases, in order of precedence.
+
+    Each is a row of the table in docs/internals/ownership.md.
+    """
 
     JOIN = auto()
     SEEDLESS = auto()
@@ -59,7 +62,7 @@ class ClusterFacts(NamedTuple):
 
 
 def decide(facts: ProcessFacts | ClusterFacts) -> Rule:
-    """Return the first rule of the table that applies to these facts, which is both decision and reason."""
+    """Return the first rule that applies: whether, and why, to found a cluster or to grant leases."""
     if isinstance(facts, ProcessFacts):
         rows = [
             (Rule.JOIN, not facts.is_eligible),

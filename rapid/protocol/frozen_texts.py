@@ -39,7 +39,7 @@ _PATTERNS = {
 
 
 def decode(text: str) -> Reason:
-    """Return a text from another process with its causes."""
+    """Return another process's problem description as a ``Reason``, with the causes that its phrases name."""
     return Reason(text, *(cause for cause, pattern in _PATTERNS.items() if re.search(pattern, text)))
 
 

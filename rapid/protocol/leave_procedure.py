@@ -23,7 +23,10 @@ CHECK_TIME = 1.5
 
 
 def longest_leave(settings: Settings) -> float:
-    """Return the seconds after which even a needed voter gives up. The application's own value is a limit."""
+    """Return the most seconds that a leaving voter stays when the others need its vote.
+
+    That is a multiple of ``leave_timeout``, or exactly that timeout if the application has set it.
+    """
     return settings.leave_timeout * (1 if is_given(settings, "leave_timeout") else LONGEST_STAY)
 
 

@@ -332,7 +332,7 @@ class Membership:
         self.on_released(now)
 
     def on_released(self, now: float) -> None:
-        """Tell the waiting keepers that the application has released a view, and resume a pending leave."""
+        """Tell the keepers that the application has stopped the work that it lost; resume a pending leave."""
         self.leasing.on_released(now)
         if self.leave is not None and now < self.announce_leave_at and now >= self._context.lease.until:
             self.announce_leave(now)

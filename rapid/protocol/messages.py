@@ -194,10 +194,11 @@ class ObserveRequest:
 
 @dataclass(slots=True)
 class Joiners:
-    """Joiners that wait for the view after ``version``.
+    """A message that lists joiners of a crowd, which wait for the view after ``version``.
 
-    A seed asks a joiner to probe them, or the collector to wait for them. With ``verified`` the sender
-    reports that they have answered, and with ``checked`` that they have passed its health check.
+    A seed sends it to ask a sponsor to probe them, or to ask the voter that proposes their admission to wait
+    for them. With ``verified`` the sender reports that they have answered, and with ``checked`` that they
+    have passed its health check.
     """
 
     sender: Endpoint
@@ -260,9 +261,10 @@ class UpdateRequest:
 
 @dataclass(slots=True)
 class GossipBatch:
-    """Entries of one epoch. ``complete``: the sender has no others, and asks for those that it lacks.
+    """A message with alerts, votes and other gossip entries of one epoch.
 
-    ``collected``: the entries travel along the tree of a convergecast, and are not flooded yet.
+    ``complete``: the sender has no other entries, and asks for those that it lacks. ``collected``: the
+    entries travel along the tree of a convergecast, and are not yet forwarded to every neighbour.
     """
 
     sender: Endpoint
@@ -336,7 +338,7 @@ class LeaseRequest:
 
 @dataclass(slots=True)
 class LeaseQuery:
-    """A keeper asks whether the receiver grants a lease on this version, and has released it."""
+    """A keeper asks whether the receiver grants a lease on this version, and has stopped the work it lost."""
 
     sender: Endpoint
     cluster_id: ClusterId
@@ -347,7 +349,7 @@ class LeaseQuery:
 
 @dataclass(slots=True)
 class LeaseGrant:
-    """The answer to the query ``number``.
+    """A member's answer to the keeper's lease query with this ``number``.
 
     ``granted``: the sender has not voted for a change of this version. ``released``: it works on nothing that
     this version does not give it. ``former`` is the number of seconds until no former member has a lease any
@@ -366,10 +368,11 @@ class LeaseGrant:
 
 @dataclass(slots=True)
 class Lease:
-    """A lease on this version, for the request ``number``.
+    """A keeper's answer to the request ``number``: a lease on this version of the view.
 
     ``age`` is how many seconds before the request the voters were asked. ``settled``: every member has
-    released, and no former member has a lease. ``installed``: every member has installed the version.
+    stopped the work that it has lost, and no former member has a lease. ``installed``: every member has
+    installed the version.
     """
 
     sender: Endpoint

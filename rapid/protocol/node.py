@@ -259,7 +259,10 @@ class Node:
 
     @property
     def witness_lag(self) -> float:
-        """The longest lag of the witness' answers that was too long for its wait, in seconds; or 0."""
+        """The longest delay, in seconds, with which the witness has listed a new member.
+
+        Only delays that are unsafe for the configured ``wait`` count. 0 if there was none.
+        """
         witness = self._context.witness
         return 0.0 if witness is None else witness.lag
 
@@ -277,7 +280,10 @@ class Node:
         return self.witness_obstacle(now)
 
     def find_silent_replicas(self, now: float) -> list[Endpoint]:
-        """Return the listed addresses that do not answer, and so would block the witness's next census."""
+        """Return the addresses that the witness lists outside the view, and that do not answer probes.
+
+        They would block the next check that no other cluster is working.
+        """
         witness = self._context.witness
         return [] if witness is None else witness.find_silent(now)
 

@@ -53,9 +53,10 @@ class NodeOptions:
 
     @property
     def first_join_timeout(self) -> float:
-        """The seconds for the first join. A witness doubles the default, which a name cache can use up.
+        """The timeout of this process's first join, in seconds: ``join_timeout`` plus ``busy_timeout``.
 
-        A busy observer delays the join for up to its ``busy_timeout``, for which this process takes its own.
+        The default ``join_timeout`` is doubled if the witness may answer from an outdated cache. A busy
+        observer delays the join for up to its ``busy_timeout``, which is assumed to equal this process's own.
         """
         timeout, may_cache = self.settings.join_timeout, self.witness_wait and not self.witness_is_current
         if (

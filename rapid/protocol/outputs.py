@@ -140,7 +140,7 @@ class ForceNewClusterRejected:
 
 @dataclass(slots=True)
 class Flooded:
-    """For the log: this member has begun to flood the gossip about ``version``."""
+    """A log event: this member now sends the gossip about ``version`` to all neighbours, not up the tree."""
 
     reason: str
     version: int

@@ -34,7 +34,10 @@ State = New | Joining | Membership | Rejoining | Departing | Closed
 
 
 class Parts:
-    """The parts that last for the life of a node, and ``state``, which only ``transitions.py`` changes."""
+    """Holds a node's long-lived components, such as its failure monitor, join handler and search for rivals.
+
+    ``state`` is the node's current state, such as joining or member. Only ``transitions.py`` changes it.
+    """
 
     def __init__(self, context: Context, apply: Apply | None) -> None:
         options, settings = context.options, context.settings

@@ -11,7 +11,7 @@ from rapid.protocol.states import Departing, New
 
 
 class Persistence:
-    """Compares the durable state with the one that was output last.
+    """Detects when the state file must be rewritten, by comparing the durable state with the last one saved.
 
     The state names the cluster until a leave is agreed. Outside a cluster it has the node id under which
     the process asks for admission: the cluster may admit that id and need its vote after a restart.

@@ -20,7 +20,7 @@ from rapid.protocol.recovery.forcing import Forcing
 
 
 class New:
-    """The process has not started. All states have these attributes."""
+    """The state of a process that has not started. Every other state has the same attributes."""
 
     due = inf
     epoch = attempt = leave = timer = move = forcing = None

@@ -17,7 +17,10 @@ FEW = 0.125
 
 
 class VoteCheck:
-    """Probes the other voters. Beyond a full mesh, this voter's neighbours are a sample of them."""
+    """Probes the other voters, to find out whether they need this leaving member's vote for a quorum.
+
+    In a cluster too large for a full mesh, it probes only this voter's neighbours, as a sample.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -54,9 +57,10 @@ class VoteCheck:
         return view.voter_count - silent >= classic_quorum(view.voter_count)
 
     def is_spare(self, view: Configuration, leaving: Collection[Endpoint], since: float) -> bool:
-        """Return whether the quorum can easily do without this leaving voter. In a full mesh it never can.
+        """Return whether the quorum can easily do without this leaving voter: few others leave or are silent.
 
-        A voter must be reported as ``leaving`` itself. Otherwise it may not know of the other leavers either.
+        Always False in a cluster so small that all voters are probed. This voter must be among the reported
+        ``leaving`` members itself; otherwise it may not know of the other leavers either.
         """
         if not self._is_sample(view) or self._context.me not in leaving:
             return False

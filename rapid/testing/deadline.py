@@ -18,7 +18,10 @@ class _Network(Protocol):
 
 
 class Deadline:
-    """A deadline after ``seconds``, extended by the damping period if flap damping keeps a member out."""
+    """The deadline of a test's wait, ``seconds`` from now.
+
+    It is extended by ``rejoin_damping`` if a repeatedly evicted member has to wait before it rejoins.
+    """
 
     def __init__(self, network: _Network, seconds: float) -> None:
         self._network, self._seconds = network, seconds
@@ -38,7 +41,7 @@ class Deadline:
         return now - self._began >= self._seconds + self._damping
 
     def warn_if_stretched(self) -> None:
-        """Warn at the test's line if a wait has succeeded only because of the damping."""
+        """Warn if a wait succeeded only because its deadline was extended for a member's delayed rejoin."""
         if not self._is_stretched:
             return
         frame, level = sys._getframe(), 1

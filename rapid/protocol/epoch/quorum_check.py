@@ -30,7 +30,7 @@ OVERLOADED = 0.25
 
 
 class State(Enum):
-    """The verdict of a :class:`QuorumCheck`, which lists the transitions."""
+    """The state of a :class:`QuorumCheck`: whether the quorum is present, being checked or lost."""
 
     IDLE = auto()
     """Nothing suggests that the quorum is lost, and no review is scheduled."""
@@ -107,13 +107,15 @@ class QuorumCheck:
 
     @property
     def number(self) -> int:
-        """The random number in this epoch's probes for ended voters."""
+        """The random number that matches answers to this epoch's probes of voters that may have ended."""
         if not self._number:
             self._number = 1 + self._rng.getrandbits(NUMBER_BITS)
         return self._number
 
     def on_replaced(self, peer: Endpoint, node_id: NodeId, number: int, now: float) -> None:
-        """Handle the answer of a process outside this cluster to the probe with this number.
+        """Handle a probe answer from an outsider at a voter's address, a sign that the voter has ended.
+
+        An answer with the current ``number`` is proof; any other one leads to a new probe.
 
         If one voter has ended, others may have too, so the failing voters are probed next.
         """
@@ -202,11 +204,11 @@ class QuorumCheck:
             self._reschedule()
 
     def on_leased(self) -> None:
-        """Count this voter's lease as proof of a quorum. Its old reports may keep it from asking voters."""
+        """Count this voter's new lease as proof of a quorum, even if the sampled voters stay silent."""
         self._was_leased = self._review_at < inf
 
     def classic_round(self, now: float) -> None:
-        """Start the random sync, because a classic round suggests that members lack gossip entries."""
+        """Start to exchange state with random voters, because a classic round suggests lost gossip."""
         self._sync.begin(now)
         self._reschedule()
 
@@ -290,7 +292,7 @@ class QuorumCheck:
         return not majority
 
     def _set_review(self, at: float, *, lost: bool) -> None:
-        """Schedule the next review, and enter the matching state. Only a majority ends AWAITING_MAJORITY."""
+        """Schedule the next quorum check for ``at``, and update ``state`` unless a majority is awaited."""
         self._review_at = at
         if self.state is not State.AWAITING_MAJORITY:
             self.state = State.LOST if lost else State.CHECKING if at < inf else State.IDLE

@@ -23,13 +23,14 @@ ASKERS = 10
 
 
 class RandomSync:
-    """After :meth:`begin`, draws a random voter once per ``probe_interval``, or less often under lag.
-
-    Members without a vote may be many and all ask the same few voters, so their pause backs off. Voters ask
-    each other evenly, and back off only while they have no quorum and get no answer.
+    """Picks random voters to exchange gossip with, and counts their answers to judge the quorum.
 
     After many failures the rings may no longer connect the remaining members. (memberlist calls such an
     exchange push/pull.)
+
+    After :meth:`begin`, it draws a voter once per ``probe_interval``, or less often under lag. Members
+    without a vote may be many and all ask the same few voters, so their pause backs off. Voters ask each
+    other evenly, and back off only while they have no quorum and get no answer.
     """
 
     def __init__(

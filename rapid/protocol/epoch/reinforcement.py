@@ -68,7 +68,10 @@ class Reinforcement:
         self.due = inf
 
     def inherit(self, previous: Reinforcement, not_before: float) -> None:
-        """Continue the timeouts of the previous epoch. Its reports are repeated by ``not_before``."""
+        """Take over the previous epoch's timeouts of unstable subjects; review none before ``not_before``.
+
+        By that time the observers have repeated their reports in the new epoch.
+        """
         self._watches, self._not_before = previous._watches, not_before
         for watch in self._watches.values():
             watch.inherited = True
@@ -95,7 +98,10 @@ class Reinforcement:
                 self._reschedule()
 
     def on_refusal(self, now: float) -> None:
-        """Restart the short wait after which unstable members that refuse connections expire under noise."""
+        """Restart a short timer, because a member was reported for refusing connections.
+
+        When it fires in a noisy network, such unstable members expire without the full timeout.
+        """
         if self._measure_noise is not None:
             self._refused_at = now
             self._reschedule()

@@ -11,7 +11,7 @@ from rapid.settings import Settings
 
 
 class ResendBackoff:
-    """Lengthens the pause after each repetition, until there is a new report."""
+    """Spaces out a non-voter's resends of its reports: the pause grows until there is a new report."""
 
     def __init__(self, configuration: Configuration, settings: Settings) -> None:
         self._configuration = configuration

@@ -20,7 +20,10 @@ ATTEMPTS = 4
 
 
 class Resumption:
-    """Probes this member's observers until each has answered. ``due`` is the next time to :meth:`wake`."""
+    """Tells this member's observers that it has restarted from its state file, so they forget missed probes.
+
+    It probes them until each has answered. ``due`` is the next time to :meth:`wake`.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -29,18 +32,18 @@ class Resumption:
         self.due = inf
 
     def begin(self, configuration: Configuration, now: float) -> None:
-        """Start to notify the observers. A voter that only holds a seat has none."""
+        """Start to notify the observers of this member's restart. A voter outside the view has none."""
         me = self._context.me
         if me in configuration:
             self._untold = dict.fromkeys(one for one in configuration.observers(me) if one != me)
             self.due = now
 
     def on_heard(self, peer: Endpoint) -> None:
-        """Stop notifying an observer that has answered. The marked probe was the first on its connection."""
+        """Stop announcing the restart to an observer that has answered, and so has received the notice."""
         self._untold.pop(peer, None)
 
     def wake(self, configuration: Configuration, now: float) -> None:
-        """Tell the observers that have not answered, if it is time to."""
+        """Repeat the restart notice to the observers that have not answered, if it is due."""
         if now < self.due:
             return
         for observer in filter(None, map(configuration.member, self._untold)):

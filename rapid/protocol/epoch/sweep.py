@@ -44,14 +44,14 @@ class Sweep:
         self.due = inf
 
     def carry_over(self, configuration: Configuration) -> None:
-        """Continue in the next epoch, which has the same members. Revisions begin anew."""
+        """Continue the sweep in a new epoch with the same members, and recheck the unreachable ones."""
         self._configuration = configuration
         self.revisions = dict.fromkeys(self.unreachable, 0)
         self._rounds_to_confirm = 2  # a repair may have brought this epoch, so they get a round to answer
 
     @property
     def has_just_confirmed(self) -> bool:
-        """Whether this round has just confirmed that the previous epoch's unreachable members still are."""
+        """Whether the latest probes confirmed that the previous epoch's unreachable members are silent."""
         return self._rounds_to_confirm == 0
 
     def begin(self, reported: Sequence[Endpoint], now: float) -> None:

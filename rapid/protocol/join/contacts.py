@@ -36,7 +36,10 @@ NO_TRUSTED_CLUSTERS = TrustedClusters()
 
 
 class Contacts:
-    """The seeds, members of known clusters that have probed this address, and members that others have named.
+    """Tracks the peers that a joiner asks for admission, and whose answers it accepts.
+
+    They are the seeds, members of known clusters that have probed this address, and members that others have
+    named.
 
     ``seeds`` are the seeds of this round, without this process itself, and ``next_seeds`` those of the next
     one.

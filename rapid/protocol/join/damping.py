@@ -30,7 +30,9 @@ TROUBLE_MEMORY = 60
 
 
 class Damping:
-    """Counts the evictions of this process that its own links or its health have caused.
+    """Keeps a repeatedly evicted process from rejoining until its links have worked for a growing period.
+
+    It counts the evictions that the process's own links or its health have caused.
 
     A stay of ``settings.rejoin_damping`` resets the count. The process knows its own pauses. But its own bad
     link looks to it like a bad network, so the members have to tell it which of the two it was.
@@ -77,7 +79,7 @@ class Damping:
     # -- after an eviction
 
     def on_evicted(self) -> Probation | None:
-        """Count an eviction, and return the probation that it calls for."""
+        """Count an eviction; return the link test that this process must pass to rejoin, if any."""
         stay, longest = self._heard_at - self._entered_at, self._context.settings.rejoin_damping
         if stay >= longest:
             self._evictions, self._period = 0, 0.0

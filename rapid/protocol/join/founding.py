@@ -17,9 +17,10 @@ from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, Jo
 
 
 class Founding:
-    """One process' part in founding a cluster. Its owner sends the requests, and records the answers.
+    """Decides whether this process founds a cluster, and runs its side of the election of a founder.
 
-    ``older`` are the voters whose release founds a cluster without waiting for the seeds.
+    The caller sends the requests and records the answers. ``older`` are the voters that run an older version
+    of this library, which founds a cluster without waiting for the seeds.
     """
 
     def __init__(
@@ -59,7 +60,10 @@ class Founding:
         return decide(facts)
 
     def _may_miss_seedless(self) -> bool:
-        """Return whether this process is not in its seeds, and an unheard seed may have founded alone."""
+        """Return whether an unheard seed may have founded a cluster alone, unaware of this process.
+
+        That is possible only if this process is not in its own list of seeds.
+        """
         contacts = self.contacts
         # a survivor without seeds answers as an outsider, until its lease has expired
         doubtful = (None, Answer.SILENT) if contacts.ended is None else (None, Answer.SILENT, Answer.OUTSIDE)

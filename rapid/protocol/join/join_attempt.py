@@ -345,7 +345,7 @@ class JoinAttempt:
         return None
 
     def _wait_at(self, reply: JoinReply, now: float) -> None:
-        """Stay with a seed that is joining itself."""
+        """Wait for a seed that is still joining itself, and then ask it again before any other peer."""
         if isinstance(self._phase_at(now), Asking):
             self._last_problem = Reason(f"seed {reply.sender} is not in a cluster yet", Cause.SEED_STARTING)
             self._relay = reply.sender
@@ -500,7 +500,7 @@ class JoinAttempt:
         return JoinRound(self.member.endpoint, (*peers, *self.founding.peers))
 
     def _ask_next_now(self, now: float) -> None:
-        """Ask the next peer at once, unless observers were asked."""
+        """Send the next peer a join request immediately, unless an admission is pending or announced."""
         is_observed = isinstance(self._phase_at(now), Observed) or self._fetching.admitted is not None
         if not is_observed and self._asking.may_continue:
             self._schedule(now, now)

@@ -98,7 +98,7 @@ class Observed(NamedTuple):
 
 
 class Target:
-    """The view whose observers were asked last, as the ``reply`` of one of its members describes it."""
+    """The cluster and version that a joiner last asked to enter, as a member's ``reply`` describes them."""
 
     def __init__(self, reply: JoinReply, cluster_id: ClusterId, now: float) -> None:
         self.cluster_id = cluster_id

@@ -20,10 +20,11 @@ MEMBERS_PER_INTERVAL = 10
 
 
 class Probation:
-    """Probes the future observers, and begins the period anew whenever they would remove this process.
+    """Keeps a repeatedly evicted process from rejoining until its links have worked for a whole period.
 
-    It is stricter than they are, so that a marginal link does not pass by chance: each lost message counts,
-    and one failure less suffices. It follows the ``view``, because an observer that has failed is as silent
+    The process probes its future observers, and restarts the period whenever they would remove it. The test
+    is stricter than theirs, so that a marginal link does not pass by chance: each lost message counts, and
+    one failure less suffices. ``view`` is kept up to date, because an observer that has failed is as silent
     as one behind a broken link. ``due`` is the next time to :meth:`wake`.
     """
 
@@ -97,7 +98,7 @@ class Probation:
                 context.outbox.send(ack.sender, request)
 
     def on_view(self, view: Configuration) -> None:
-        """Adopt a newer view that the ``informant`` has sent, and probe the future observers in it."""
+        """Adopt a newer view of the cluster, and probe this process's future observers in that view."""
         if view.cluster_id == self.view.cluster_id and view.version > self.view.version:
             self._context.install(view)  # joiners and later checks need the present members too
             self._follow(view)

@@ -25,7 +25,9 @@ OLDER_LIMIT = 64
 
 
 class Replacement:
-    """Asks the seeds in rounds, as a joiner does, while this process keeps its last view.
+    """Decides whether a survivor of an ended cluster founds the next one, by asking the seeds in rounds.
+
+    The survivor keeps its last view meanwhile.
 
     The rounds have no timer, because a survivor probes its seeds all the time, and each input calls
     :meth:`advance`. With a witness there are no rounds, because its list names the founder.

@@ -25,7 +25,7 @@ def longest_wait(settings: Settings) -> float:
 
 
 class Timeouts:
-    """Backs off from silent seeds, and follows the crowd that a seed reports."""
+    """Computes how long a joiner waits for answers: longer after silence, and when a seed reports a crowd."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -50,7 +50,10 @@ class Timeouts:
         return max(patience, timeout * max(SWEEP / seeds, SHORTEST_WAIT)) if hurries else inf
 
     def renew_patience(self, *, is_busy: bool = False) -> None:
-        """Restart the timing of the seeds' silence. After ``is_busy``, waits are never shortened again."""
+        """Forget how long the seeds have been silent, so that the joiner waits the full time for each again.
+
+        ``is_busy`` turns the shortening of these waits off for good.
+        """
         self._silent_since, self._is_busy = inf, self._is_busy or is_busy
 
     def on_heard(self, crowd: int = 0) -> None:

@@ -53,11 +53,12 @@ Sends = list[tuple[Endpoint, LeaseQuery | Lease]]
 
 
 class LeaseKeeper:
-    """Collects the grants and releases of one epoch. Its methods return the messages to send.
+    """Collects the voters' lease grants in one epoch, and answers all members' lease requests from them.
 
-    ``number`` must be random, because answers to an earlier process at this address may still arrive.
-    ``settled`` is true once all members have released the current version and no former member holds a lease.
-    ``due`` is the next time to :meth:`wake`.
+    Its methods return the messages to send. ``number`` must be random, because answers to an earlier process
+    at this address may still arrive. ``settled`` is true once all members have stopped the work that the
+    current version does not assign to them, and no former member holds a lease. ``due`` is the next time to
+    :meth:`wake`.
     """
 
     def __init__(
@@ -105,7 +106,7 @@ class LeaseKeeper:
         self.due = inf
 
     def request(self, sender: Endpoint, number: int, now: float) -> Sends:
-        """Answer a request, or ask the voters first."""
+        """Answer a member's lease request, or first ask the voters for fresh grants."""
         return self._on_installed(sender) + self._on_request(sender, number, now)
 
     def _on_request(self, sender: Endpoint, number: int, now: float) -> Sends:
@@ -178,8 +179,10 @@ class LeaseKeeper:
             self._silent_since.setdefault(voter, now)
 
     def _ask(self, now: float) -> Sends:
-        """Start a new round of queries to a majority of the voters and to all members that have not
-        released."""
+        """Start a new round of lease queries, to a majority of the voters and to some further members.
+
+        Those are the members that have not yet confirmed that they stopped the work that they have lost.
+        """
         self._number += 1
         spare, wait = (0, SOONER) if len(self._voters) <= FEW_VOTERS else (SPARE, 1.0)
         if self._me != self._configuration.first_voter and now > self._asked_at + self._duration / 2:
@@ -203,7 +206,7 @@ class LeaseKeeper:
         return sends
 
     def _paced(self, endpoints: Iterable[Endpoint]) -> Sends:
-        """Queue queries for these members, and return those that the window has room for."""
+        """Queue lease queries for these members, and return as many as the limit on open queries allows."""
         self._queued.update((one, None) for one in endpoints if one not in self._in_window)
         ready = list(islice(self._queued, max(0, WINDOW - len(self._in_window))))
         for endpoint in ready:
@@ -217,14 +220,14 @@ class LeaseKeeper:
         return [(endpoint, query) for endpoint in endpoints]
 
     def _on_installed(self, endpoint: Endpoint) -> Sends:
-        """Record that a member has this version. Once all do, tell those that have not released it."""
+        """Record that a member has this version. Once all do, notify those still stopping old work."""
         if endpoint not in self._not_installed:
             return []
         self._not_installed.remove(endpoint)
         return [] if self._not_installed else self._answers(self._unreleased)
 
     def _settle(self, now: float) -> Sends:
-        """Mark the version as settled once its conditions hold, and notify the members with leases."""
+        """Set ``settled`` once no old owner can still be working, and notify the members with leases."""
         if self.settled or self._unreleased:
             return []
         if now < self._former_until:

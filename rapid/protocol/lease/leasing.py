@@ -79,7 +79,7 @@ class Leasing:
             epoch.on_voters_silent(now)
 
     def on_released(self, now: float) -> None:
-        """Notify the waiting keepers once the application has released the current version."""
+        """Tell the waiting keepers that the application has stopped the work that it lost in this version."""
         if self._context.lease.released:
             keepers, self._await_release = self._await_release, {}
             for keeper, number in keepers.items():
@@ -137,7 +137,7 @@ class Leasing:
                 self.starvation.on_lease(message)
 
     def is_starved(self, ack: ProbeAck, now: float) -> bool:
-        """Handle a subject's answer to a probe, and return whether it gets no lease while this member can."""
+        """Handle a probe answer; return whether the subject gets no lease although this member can."""
         if ack.leaseless:
             self._send_all(self.starvation.try_lease(self._epoch.configuration, ack.sender, now), now)
         return self.starvation.is_starved(ack, now)

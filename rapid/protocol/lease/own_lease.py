@@ -180,7 +180,7 @@ class OwnLease:
 
     @property
     def released(self) -> bool:
-        """Whether the application has released the current version, or uses no lease."""
+        """Whether the application has stopped all work that it lost in this version, or uses no lease."""
         view = self._configuration
         return not self.used or (view is not None and self._released == (view.cluster_id, view.version))
 
@@ -225,7 +225,10 @@ class OwnLease:
 
     @property
     def _last_call(self) -> float:
-        """When to ask many keepers at once; infinite if that has happened for this lease."""
+        """The time, shortly before the lease expires, at which to ask many keepers simultaneously.
+
+        Infinite if that has been tried for this lease, or the keeper is congested.
+        """
         return inf if self._made_last_call or self._is_congested else self.until - LAST_CALL * self.duration
 
     def _order_keepers(self, view: Configuration) -> Sequence[Endpoint]:

@@ -36,7 +36,7 @@ class _Claim:
 
 @dataclass(eq=False, slots=True)
 class Loss:
-    """The lease on the items that one view has taken from this member."""
+    """How long this member may still finish and hand off the items that one view has taken from it."""
 
     cluster_id: object
     last: int
@@ -50,10 +50,10 @@ class Loss:
 
 
 class Ownership(Generic[Item]):
-    """Applies the rules Count, Begin and Hand-off of docs/internals/ownership.md to one member's items.
+    """Decides from views and leases when this member may start, continue and hand off each of its items.
 
-    All times are on the clock that drives this member's node. Pass the views in order, each before the
-    application releases it.
+    docs/internals/ownership.md has the rules. All times are on the clock that drives this member's node. Pass
+    the views in order, each before the application reports to the node that it has stopped its lost work.
 
     Args:
         duration: The member's ``settings.lease``.
@@ -128,7 +128,7 @@ class Ownership(Generic[Item]):
         return [item for item, claim in old.items() if self._claims.get(item) is not claim]
 
     def on_renewed(self, cluster_id: object, version: int, until: float, *, settled: bool) -> None:
-        """Record a renewed lease, and whether its version is settled."""
+        """Record a renewed lease. ``settled``: all old owners have stopped work lost by ``version``."""
         self._lease = cluster_id, version, until
         if settled:
             self._settled = cluster_id, version
@@ -205,7 +205,7 @@ class Ownership(Generic[Item]):
         return dict.fromkeys(self._claims.values())
 
     def _note_losers(self, losers: Iterable[Hashable], handoffs: Mapping[Hashable, float]) -> None:
-        """Record the members that may still be draining a lost item. A settled version clears them."""
+        """Record the members that may still be finishing lost items, so that the new owner waits."""
         settled = self._settled[1] if self._settled[0] == self._cluster_id else 0
         known = self._losers | dict.fromkeys(losers, self._version)
         self._losers = {one: at for one, at in known.items() if at > settled and one in handoffs}

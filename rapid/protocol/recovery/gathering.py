@@ -18,9 +18,10 @@ FIRST_NUMBER = 1 << 49
 
 
 class Gathering:
-    """Counts the seeds in the view. Joiners inherit the wait with the embargo, as its ``awaited_seeds``.
+    """Holds back a new cluster's first lease until enough seeds are in its view.
 
-    A seed may be a member under another address, so the number of a probe shows which seed has answered.
+    Joiners inherit the wait with the embargo, as its ``awaited_seeds``. A seed may be a member under another
+    address, so the number of a probe shows which seed has answered.
     """
 
     def __init__(self, context: NodeContext) -> None:

@@ -9,9 +9,9 @@ from rapid.overlay.member import Endpoint
 
 
 class Lag:
-    """Measures how long the witness keeps omitting a new member, although it has listed that one to itself.
+    """Measures how late the witness's answers to this member list a member that has just joined.
 
-    The time counts only when the member is listed at last; otherwise the platform may have dropped it.
+    A delay counts only once the new member is listed; otherwise the platform may have removed it.
     """
 
     def __init__(self) -> None:

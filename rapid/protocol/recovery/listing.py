@@ -23,7 +23,10 @@ LOOKUPS = 14
 
 
 def wait_unit(settings: Settings) -> float:
-    """Return the unit of the witness's wait: the longer of a lease and two probe intervals, in seconds."""
+    """Return the longer of a lease and two probe intervals, in seconds.
+
+    The time for which a witness must omit an address before it counts as gone is measured in this unit.
+    """
     return max(settings.lease, 2 * settings.probe_interval)
 
 
@@ -33,10 +36,11 @@ def wait_for_lag(lag: float, settings: Settings) -> float:
 
 
 class Listing:
-    """Remembers the answers of the last ``wait`` seconds, for four rules of docs/internals/ownership.md.
+    """Keeps the witness's recent lists, to decide if this member may use leases and which replicas are gone.
 
-    **Listed**, **Steady** and **Unchanged** say how long this member may rely on its own listing. **Dropped**
-    says when its answers are evidence against others. ``addresses`` is the latest answer that lists it.
+    This member may use leases only shortly after a list has included it. Another address counts as gone when
+    the lists have omitted it for ``wait`` seconds. ``addresses`` is the latest list that includes this
+    member. docs/internals/ownership.md has the exact rules.
     """
 
     def __init__(self, me: Endpoint, wait: float) -> None:
@@ -89,7 +93,7 @@ class Listing:
         return is_valid and had_lapsed
 
     def _apply_steady(self, asked_at: float, now: float) -> None:
-        """Remember the present listing if it has lasted so long that the others must have seen it."""
+        """Remember if the witness has listed this member for so long that the others must have seen it."""
         self._present_since = min(self._present_since, now)
         if asked_at >= self._present_since + STEADY * self.wait:
             self._steady_until = self._until
@@ -97,7 +101,10 @@ class Listing:
     def _apply_dropped(
         self, addresses: Sequence[Endpoint], asked_at: float, now: float, *, is_valid: bool, had_lapsed: bool
     ) -> None:
-        """Extend or end the series, and forget the addresses that no answer has had for the whole wait."""
+        """Forget the addresses that the witness has omitted for ``wait`` seconds.
+
+        Omissions count only during an unbroken series of successful look-ups, which this one extends or ends.
+        """
         horizon = asked_at - at_least(self.wait)
         self.recent.update(dict.fromkeys(addresses, now))
         if is_valid or had_lapsed:  # after a lapse the whole wait begins anew

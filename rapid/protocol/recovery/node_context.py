@@ -16,7 +16,10 @@ from rapid.settings import Settings
 
 
 class NodeContext(Protocol):
-    """See :class:`rapid.protocol.context.Context` for each attribute."""
+    """The shared state of a node that the recovery classes use, as a type that avoids a circular import.
+
+    :class:`rapid.protocol.context.Context` describes each attribute.
+    """
 
     me: Endpoint
     options: NodeOptions

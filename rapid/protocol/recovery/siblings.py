@@ -57,9 +57,10 @@ class _Record:
 
 
 class Siblings:
-    """The rule **Sibling**: no work begins or resumes while an unlisted cluster of the same name may work.
+    """Holds back exclusive work while a cluster of the same name may work in pods that the witness omits.
 
-    The probes do not name this cluster, and their answers bypass the ranking, so the two never merge.
+    It probes those pods, the *siblings*. The probes do not name this cluster, and their answers bypass the
+    ranking, so the two clusters never merge.
     """
 
     def __init__(self, context: NodeContext, wait: float, has_claim: Callable[[], bool]) -> None:
@@ -137,7 +138,10 @@ class Siblings:
         return is_same_service and bool(ack.size) and (view is None or ack.cluster_id != view.cluster_id)
 
     def _goes_first(self, record: _Record, ack: ProbeAck) -> bool:
-        """Return whether a competing sibling has priority: by clearance, then by claim, then by age."""
+        """Return whether a pod of a competing cluster may work instead of this member.
+
+        A pod that may grant leases wins, then one that may resume granting them, and then the older one.
+        """
         # an older version resumes without a search, and does not say whether it can
         has_claim = bool(record.is_rival) if ack.has_claim is None else ack.has_claim
         return ack.cleared or (record.sibling.is_older if has_claim == self._has_claim() else has_claim)

@@ -21,7 +21,10 @@ NOTICES_LIMIT = 1024
 
 
 class Succession:
-    """Sends and checks these notices. ``replaced_version`` is the predecessor's last version, or 0."""
+    """Sends and checks the notices by which a forced cluster announces which clusters it replaces.
+
+    ``replaced_version`` is the last version of the replaced cluster, or 0.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -44,7 +47,10 @@ class Succession:
         context.outbox.answer(token, peer, notice)
 
     def is_unrelated(self, theirs: ClusterId) -> bool:
-        """Return whether to stop notifying ``theirs``: it got all notices, or this cluster is unforced."""
+        """Return whether to stop telling cluster ``theirs`` that an operator has forced this cluster.
+
+        True if it was told often enough, or if this cluster was not forced.
+        """
         return self._introductions.get(theirs, 0) >= INTRODUCTIONS or not self._context.lineage.ids
 
     def accepts(self, notice: NewClusterForced, view: Configuration, now: float) -> bool:

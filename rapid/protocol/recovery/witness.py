@@ -40,7 +40,7 @@ SEARCHING = "the witness is still searching for other releases"
 
 
 class Details(NamedTuple):
-    """What a platform may know besides the addresses. Only Kubernetes does."""
+    """Extra facts in a witness's answer, besides the replicas' addresses. Only Kubernetes provides them."""
 
     revision: str | None = None
     """Changes with each change of this replica's entry."""
@@ -64,9 +64,10 @@ class _Context(NodeContext, Protocol):
 
 
 class Witness:
-    """Lets a member grant leases only while it is listed and *cleared*, and finds a cluster that has ended.
+    """Uses the platform's list of replicas to decide who may grant leases, and whether a cluster has ended.
 
-    A member is cleared by a *census*, in which every address that is not dropped answers, or by a cleared
+    A member grants leases only while it is listed and *cleared*, that is, sure that no other cluster works.
+    It is cleared by a *census*, a round of probes that every recently listed address answers, or by a cleared
     member of its own cluster. Each answer of the platform begins one round of probes, as long as this process
     is not cleared or has no quorum. A cleared member only probes listed addresses outside its view.
     """
@@ -107,14 +108,14 @@ class Witness:
         return self._listing.is_listed(now)
 
     def is_cleared(self, now: float) -> bool:
-        """Return whether this member may grant leases, and clear others."""
+        """Return whether this member may grant leases: it is listed, and has ruled out other clusters."""
         context = self._context
         is_held = context.embargo.is_outranked or context.absence.awaits_era
         return self._is_cleared and self.is_listed(now) and not is_held
 
     @property
     def has_claim(self) -> bool:
-        """Whether this member has clearance, or can regain it without a census."""
+        """Whether this member has ruled out other working clusters, and need not probe all replicas again."""
         return self._is_cleared or self._may_resume
 
     @property
@@ -150,13 +151,13 @@ class Witness:
         return None if self.siblings.is_searched(now) else SEARCHING
 
     def find_silent(self, now: float) -> list[Endpoint]:
-        """Return the listed addresses outside the view that stay silent, and would block a later census."""
+        """Return the silent listed addresses outside the view, which would block a check for rivals."""
         horizon = now - SILENCE * tolerated_delay(self._context.settings)
         outsiders = self._find_outsiders(now) if self.is_cleared(now) else []
         return [one for one in outsiders if self._silent_since.get(one, inf) < horizon]
 
     def is_unrelated(self, address: Endpoint) -> bool:
-        """Return whether an address was only probed as a sibling, and may belong to another service."""
+        """Return whether an address was probed only in case it runs this service, which it may not."""
         return address not in self._listing.recent and self.siblings.is_unrelated(address)
 
     def order_seeds(self, seeds: Sequence[Endpoint], now: float) -> list[Endpoint]:
@@ -227,7 +228,7 @@ class Witness:
             self._seek_clearance(now)
 
     def on_entered(self, before: Configuration | None, now: float) -> None:
-        """Reset the clearance on entering a cluster. ``before`` is this process's previous configuration."""
+        """Reset the permission to grant leases on entering a cluster. ``before`` is the previous view."""
         view = self._context.configuration
         assert view is not None, "it has entered a cluster"
         if before is not None and before.cluster_id != view.cluster_id:
@@ -235,15 +236,16 @@ class Witness:
         self._is_cleared, self._may_resume = self._is_vouched(view, now), False
 
     def revoke(self) -> None:
-        """End the clearance, because another cluster may have been cleared meanwhile."""
+        """Withdraw this member's permission to grant leases, because another cluster may work by now."""
         self._is_cleared = self._may_resume = False
         self._vouched.clear()
         self._questions.clear()
 
     def ask(self, now: float) -> None:
-        """Begin a round of probes to the listed addresses, for a census or to find a member with clearance.
+        """Begin a round of probes to the listed addresses, to obtain permission to grant leases.
 
-        A round begins in each new cluster too, because a census must show that cluster to the others.
+        Either all addresses answer, or a fellow member that has the permission does. A round begins in each
+        new cluster too, because the probes must show that cluster to the others.
         """
         context, targets = self._context, self._choose_targets(now)
         self._asked_at, self._answers = now, {}
@@ -261,9 +263,10 @@ class Witness:
         self._seek_clearance(now)
 
     def _suspend(self) -> None:
-        """Suspend the clearance after a lapse in which the platform kept listing this member.
+        """Pause lease grants after a gap in the look-ups, during which the platform kept listing this member.
 
-        No census can have dropped the member, so it keeps its claim. But a sibling may have begun to work.
+        No other member can have counted it as gone, so it need not probe all replicas again. But a cluster in
+        pods that the witness omits may have begun to work.
         """
         had_claim = self.has_claim
         self.revoke()

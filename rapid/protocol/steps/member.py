@@ -53,7 +53,7 @@ from rapid.protocol.transitions import (
 
 
 def on_probe(parts: Parts, state: Membership, probe: Probe, token: Token, now: float) -> None:
-    """Answer with this member's position, and compare it with the sender's."""
+    """Answer a probe with this member's cluster and version, and compare them with the sender's."""
     move, context = state.move, parts.context
     if move is None or probe.target != move.member.node_id:
         common.answer_probe(parts, state, probe, token, now)

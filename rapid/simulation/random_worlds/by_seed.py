@@ -99,7 +99,7 @@ ALL_FAULTS = (
 
 
 def kind_of(seed: int) -> type[RandomWorld]:
-    """Return the kind of world for a seed."""
+    """Return the class of the random test scenario that this random seed runs."""
     return KIND_BY_REMAINDER.get(seed % 40, RandomFaults)
 
 

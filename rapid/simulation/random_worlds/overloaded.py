@@ -19,10 +19,11 @@ CLEARED = 1.0
 
 
 class Overloaded(RandomWorld):
-    """Idle traffic takes up to two fifths of the voters' time. Then they stall, or another member crashes.
+    """A random world that checks recovery from a stall or a crash while the voters are slow.
 
-    The voters stay as slow. Each must clear its backlog and the cluster must come to rest. Only a member that
-    has stalled may be evicted, and only once.
+    Idle traffic takes up to two fifths of the voters' time throughout. Then they stall, or another member
+    crashes. Each voter must clear its backlog, and the views must stop changing. Only a member that has
+    stalled may be evicted, and only once.
     """
 
     stream = "overloaded"

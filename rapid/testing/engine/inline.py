@@ -31,7 +31,7 @@ def call_inline(function: Callable[..., Result], *arguments: Any) -> Result:
 
 @contextmanager
 def running_inline(scheduler: Scheduler) -> Iterator[None]:
-    """Keep AnyIO, and so Starlette and FastAPI, from starting worker threads if the run asks for that."""
+    """Make AnyIO (Starlette, FastAPI) call functions inline instead of in threads, if the run is set to."""
     with ExitStack() as patches:
         if scheduler.runs_inline and find_spec("anyio") is not None:
             backend = import_module("anyio._backends._asyncio").AsyncIOBackend

@@ -109,7 +109,7 @@ class Scheduler:
         self._timers: list[tuple[float, int, Handle | Callable[[], object]]] = []
 
     def fail(self, error: BaseException) -> None:
-        """End the run after this turn. The first error counts."""
+        """Fail the run with this error after the current loop iteration. Only the first error is kept."""
         if self.failure is None:
             self.failure = error
 
