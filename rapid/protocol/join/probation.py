@@ -97,11 +97,11 @@ class Probation:
                 request = ConfigurationRequest(context.me, view.cluster_id, None, context.node_id)
                 context.outbox.send(ack.sender, request)
 
-    def on_view(self, view: Configuration) -> None:
-        """Adopt a newer view of the cluster, and probe this process's future observers in that view."""
-        if view.cluster_id == self.view.cluster_id and view.version > self.view.version:
-            self._context.install(view)  # joiners and later checks need the present members too
+    def on_view(self, view: Configuration) -> bool:
+        """Probe this process's future observers in a newer view of its cluster. Return whether it is one."""
+        if is_newer := view.cluster_id == self.view.cluster_id and view.version > self.view.version:
             self._follow(view)
+        return is_newer
 
     def on_probed(self, sender: Endpoint) -> None:
         """Remember a member that has probed this process, to ask it for its view after an interruption."""

@@ -130,8 +130,9 @@ def on_ack_of_evicted(parts: Parts, state: Rejoining, ack: ProbeAck, token: Toke
 def on_snapshot_of_evicted(
     parts: Parts, state: Rejoining, snapshot: Snapshot, token: Token, now: float
 ) -> None:
-    if state.probation is not None:
-        state.probation.on_view(snapshot.configuration)
+    if state.probation is not None and state.probation.on_view(snapshot.configuration):
+        # joiners that ask this process, and its next check, need the present members too
+        parts.catch_up.on_installed(parts.context.install(snapshot.configuration), None)
     on_snapshot(parts, state, snapshot, token, now)
 
 

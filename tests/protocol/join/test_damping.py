@@ -9,7 +9,7 @@ from rapid import Evicted, RejoinDelayed, Settings, SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.protocol.join.damping import Damping
 from rapid.protocol.join.probation import Probation
-from rapid.protocol.messages import Probe
+from rapid.protocol.messages import ConfigurationRequest, Probe, Snapshot
 from rapid.protocol.outputs import JoinFailed
 from rapid.simulation import ANY, Flap, Link, Uniform, World
 from rapid.simulation.random_worlds.lasting_fault import LASTING_FAULT, LastingFault
@@ -354,3 +354,18 @@ def test_slow_links_end_a_probation_only_if_the_members_survive_on_them(latency)
     version = world.newest.version
     world.run(60)
     assert world.newest.version == version
+
+
+def test_a_process_on_probation_answers_a_lagging_member_with_the_view_that_it_announces():
+    world = on_probation()
+    evicting = world.newest
+    world.start(world.add("new:7400", seeds=evicting.endpoints))
+    world.run(6)
+    answers = []
+    world.watch(lambda sender, message: sender == BAD and answers.append(message))
+    member = evicting.members[0]
+    world.inject(
+        BAD, ConfigurationRequest(member.endpoint, evicting.cluster_id, evicting.version, member.node_id)
+    )
+    world.run(0.1)
+    assert [one.configuration for one in answers if isinstance(one, Snapshot)] == [world.newest]
