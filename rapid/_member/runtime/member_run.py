@@ -472,11 +472,11 @@ class MemberRun:
                 self.lease.age.on_evicted()
                 self._driver.call(self._correct_marks)
             case ForceNewClusterRejected(reason):
-                fail(self._forced, QuorumError(reason))
+                fail(self._forced, QuorumError(str(reason)))
 
     def _on_join_failed(self, reason: str, *, leaving: bool, was_member: bool) -> None:
         self._failed = True
-        fail(self._joined, JoinError(explain_join(reason, self._driver.seed_errors())))
+        fail(self._joined, JoinError(str(explain_join(reason, self._driver.seed_errors()))))
         if leaving:
             self._driver.stop(self._settings.exit_timeout)
         elif was_member:

@@ -32,6 +32,7 @@ def keep_failing(network, errors, address=None, **options):
                 async with rapid.Cluster(address, **options):
                     await idle()
             except rapid.JoinError as error:
+                assert type(error.args[0]) is str, "serializers and older releases know no subclass"
                 errors.append(f"JoinError: {error}")
             await asyncio.sleep(1)
 
