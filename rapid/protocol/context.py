@@ -103,7 +103,7 @@ class Identity:
         self.wanted = update and replace(update, node_id=self.member.node_id)
 
     def renew(self) -> None:
-        """Take a new node id, and the preferred metadata and vote: the others then see a new process."""
+        """Take a new node id, with the application's latest metadata and ``votes``, as for a new process."""
         self.member = replace(self.preferred, node_id=self.draw_node_id())
 
     def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> None:

@@ -105,7 +105,7 @@ def replace_by_force(parts: Parts, members: Sequence[Member], predecessor: Confi
 
 
 def force(parts: Parts, state: Membership | Rejoining, now: float) -> None:
-    """Continue the roll call of a forced cluster, and found that cluster when the answers allow it."""
+    """Continue ``force_new_cluster()``: ask which members still run, and then found a cluster of them."""
     forcing, context = state.forcing, parts.context
     if forcing is None or now < forcing.due or not forcing.wake(now):
         return

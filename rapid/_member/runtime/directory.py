@@ -342,7 +342,7 @@ class Claim(_Files):
         super().__init__(path, cluster_name, ".claim")
 
     def make(self, **fields: object) -> list[dict[str, Any]]:
-        """Publish this process's claim, and return the fields of all claims of this cluster, itself included.
+        """Write these fields into a file of the shared directory, and return those of all such files.
 
         It writes before it reads, so of two processes at least one sees the other. Raises :class:`BindError`.
         """

@@ -99,7 +99,7 @@ class Founding:
         return request
 
     def vote(self, request: JoinRequest, now: float) -> JoinStatus:
-        """Answer a process that looks for a cluster, with this process' vote if it is a candidate."""
+        """Return the status for a join request: a vote, if its sender asks to be elected as the founder."""
         contacts, is_voter = self.contacts, self.is_electing or self._is_survivor
         if not is_voter or now < contacts.cluster_until or request.sender == self._context.me:
             return JoinStatus.NOT_A_MEMBER

@@ -134,7 +134,10 @@ class Search:
         return min(at_most(settings.probe_interval), settings.seed_probe_interval / 2)
 
     def _targets(self, now: float) -> list[Endpoint]:
-        """Return the addresses to probe. Without a quorum, seeds in the view may have moved on as well."""
+        """Return the seeds outside the view, and the known members of rivals.
+
+        Without a quorum all seeds count, since those in the stale view may have joined another cluster.
+        """
         context, view = self._context, self._context.configuration
         assert view is not None, "only a member searches"
         self._contacts = {contact: until for contact, until in self._contacts.items() if now < until}

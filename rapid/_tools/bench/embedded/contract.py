@@ -82,7 +82,7 @@ async def wait_for_turn(options: argparse.Namespace, member: int) -> None:
 
 
 class ViewPrinter:
-    """Prints every view of ``count`` members with its own time, many to a line."""
+    """Prints the time and size of each view that the ``count`` members of this process get, in batches."""
 
     def __init__(self, count: int) -> None:
         self._sizes = [0] * count
