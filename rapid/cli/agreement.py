@@ -84,7 +84,7 @@ def _apply_changes(before: Iterable[str], changes: Iterable[View]) -> set[str]:
 
 
 def _wrong_members(members: Collection[str], survivors: Collection[str]) -> list[str]:
-    """List the differences between the members of a last view and the survivors."""
+    """Describe each killed process that is still in the demo's last view, and each survivor that is not."""
     return [
         *(f"{name} is still in the last view" for name in sorted(set(members) - set(survivors))),
         *(f"{name} was removed and had not been killed" for name in sorted(set(survivors) - set(members))),

@@ -53,7 +53,7 @@ class Nothing(Display):
 
 
 class Lines(Display):
-    """Prints each phase, and each view when it is first reported and when all survivors have it."""
+    """Prints the demo's steps as plain lines, and each view when the first and the last process has it."""
 
     def __init__(self) -> None:
         self._begun = time.monotonic()

@@ -64,7 +64,7 @@ def _serve() -> list[int]:
 
 
 def _fork(descriptors: list[int], controls: dict[int, int]) -> bool:
-    """Fork, and return whether this is the child. The server keeps only the control socket."""
+    """Fork, and return whether this is the child. The parent closes the child's standard streams."""
     *streams, control = descriptors
     try:
         if not (pid := os.fork()):

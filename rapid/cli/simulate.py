@@ -138,7 +138,7 @@ def _task(task: tuple[int, bool]) -> Outcome:
 
 
 def _outcomes(numbers: range, processes: int, self_test: bool, until: float) -> Iterator[Outcome]:
-    """Run the seeds, and yield the outcomes in their order."""
+    """Run a simulation for each random seed until the time ``until``, and yield the outcomes in order."""
     tasks = takewhile(lambda _: time.monotonic() < until, ((seed, self_test) for seed in numbers))
     if processes == 1:
         yield from map(_task, tasks)
@@ -150,7 +150,7 @@ def _outcomes(numbers: range, processes: int, self_test: bool, until: float) -> 
 
 
 def _elsewhere(numbers: range, processes: int) -> Iterator[tuple[int, str]]:
-    """Run seeds again in processes with another PYTHONHASHSEED, and yield each with its trace hash."""
+    """Repeat simulations with another PYTHONHASHSEED, and yield each random seed with its run's hash."""
     other = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
     shares = [share for at in range(processes) if (share := numbers[at::processes])]
     running = []

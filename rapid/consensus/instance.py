@@ -208,7 +208,7 @@ class Instance:
         self.add_promise(promise)
 
     def _consider(self, rank: Rank, digest: CutDigest) -> None:
-        """Vote for an accepted value, unless a higher rank was promised or its contents are missing."""
+        """Vote for a coordinator's value, unless this member promised a later round or lacks the value."""
         if self.me is None:
             return
         if rank >= self.promised and rank > self.voted[0] and digest in self._bodies:

@@ -89,7 +89,7 @@ def _sum(
 
 
 def _write_view(snapshot: Snapshot, relation: Relation, column: str) -> None:
-    """Create a view of all pairs of a row and a value, so that SQLite need not materialise them."""
+    """Create a SQL view that pairs each row with each value that the solver could give its column."""
     name = quoted(f"every__{relation.name}__{column}")
     items = f"r.row__ AS row, v.value AS value, r.{quoted(column)} AS present"
     tables = f"{quoted(relation.name)} AS r, {quoted(values_of(relation.name, column))} AS v"
@@ -112,7 +112,7 @@ def _row_contribution(bound: Bound) -> str | None:
 
 
 def _is_plain(node: exp.Expr, bound: Bound) -> bool:
-    """Return whether an expression is free of aggregates, subqueries and decisions."""
+    """Return whether a SQL expression has no aggregate, subquery or column that the solver fills."""
     decided = bound.query.decided
     parts = node.walk()
     return not any(

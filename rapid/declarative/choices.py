@@ -16,12 +16,12 @@ from rapid.declarative.tables import Relation, Snapshot
 
 
 def table_of(relation: str, column: str) -> str:
-    """Return the name of the table that lists the candidate values for each row of a decided column."""
+    """Return the name of the table with each row's candidate values for a column that the solver fills."""
     return f"choices__{relation}__{column}"
 
 
 def values_of(relation: str, column: str) -> str:
-    """Return the name of the table with all values of a decided column."""
+    """Return the name of the table with all possible values of a column that the solver fills."""
     return f"values__{relation}__{column}"
 
 
@@ -37,7 +37,7 @@ class Sample:
     def draw(
         self, values: Sequence[object], rows: Iterable[tuple[int, object]]
     ) -> Iterator[tuple[int, object]]:
-        """Yield ``(row, value)`` for each row's sample and current value. Values are drawn evenly."""
+        """Yield ``(row, value)`` for each row's current value and a random subset of the candidate values."""
         generator, deck = random.Random(self.turn), list[int]()
         positions = {value: at for at, value in enumerate(values)}
         size = min(self.values, len(values))
@@ -53,7 +53,7 @@ class Sample:
 
 
 def write_values(snapshot: Snapshot, relations: Iterable[Relation]) -> dict[tuple[str, str], int]:
-    """Create the table of values for each decided column, and return the number of values in each."""
+    """Create a table of possible values for each column that the solver fills, and return their sizes."""
     counts = {}
     for relation in relations:
         for column, (target, key) in relation.decisions.items():
@@ -126,7 +126,7 @@ class Choices:
         db.execute(f"ANALYZE {table}")
 
     def forbid(self, relation: str, column: str, query: str) -> None:
-        """Remove candidate values of a decided column: those whose choice numbers a SQL query returns."""
+        """Rule out candidate values for a column that the solver fills. ``query`` selects their ids."""
         self._db.execute(f"DELETE FROM {quoted(table_of(relation, column))} WHERE choice IN ({query})")
 
     def open(self, program: Program) -> bool:
@@ -161,5 +161,5 @@ class Choices:
         program.exactly_one.append(self.of[cell])
 
     def literals(self, relation: str, column: str) -> list[int]:
-        """Return the solver's literal for each candidate value of a decided column, by choice number."""
+        """Return, by id, the solver's Boolean for each candidate value of a column: true if it is chosen."""
         return self._literals[relation, column]

@@ -42,7 +42,7 @@ def is_tls_mismatch(reason: str) -> bool:
 
 
 def is_closure(details: str) -> bool:
-    """Return whether gRPC says only that the peer has closed the connection."""
+    """Return whether a gRPC error text says only that the peer has closed the connection."""
     return any(sign in details.lower() for sign in _CLOSURES)
 
 

@@ -265,7 +265,7 @@ async def resolve(resolver: Resolver, host: str, seconds: float) -> tuple[str, .
 
 
 def has_connected(channel: Any) -> bool:
-    """Return whether gRPC's core has completed its handshake, which needs the peer's GIL only for TLS."""
+    """Return whether a gRPC channel is connected. Without TLS, even a busy peer accepts a connection."""
     return hasattr(channel, "get_state") and channel.get_state() is grpc.ChannelConnectivity.READY
 
 

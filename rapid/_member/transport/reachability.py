@@ -109,7 +109,7 @@ class Outages:
 
 
 class Refusal(NamedTuple):
-    """The last refusal of a joiner."""
+    """When, why and how often a process's request to join was refused."""
 
     at: float
     times: int
@@ -123,7 +123,7 @@ class Refusal(NamedTuple):
 
 
 class Refusals:
-    """Records and logs the joiners that this member's outgoing messages refuse. Library's thread only."""
+    """Records and logs the join requests that this member refuses. Only for the library's thread."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock

@@ -42,7 +42,7 @@ RETRY_PAUSE = 0.1
 
 
 class Failure(StrEnum):
-    """The ways in which a request fails."""
+    """The ways in which a request for a member's status fails."""
 
     SILENT = "silent"
     REFUSED = "refused"

@@ -111,7 +111,7 @@ class StatusService:
             self._stats["dropped:reply"] += 1
 
     def _charge(self, seconds: float) -> None:
-        """Take extra tokens from the rate limit for an answer whose preparation took ``seconds``."""
+        """Count an answer that took ``seconds`` to prepare as several requests against the rate limit."""
         self._tokens -= min(BURST, max(0.0, seconds / SHARE * RATE - 1))
 
     def _take_token(self, now: float, reserve: float = 0.0) -> bool:

@@ -61,7 +61,7 @@ class StreamHost(Protocol):
         raise NotImplementedError
 
     def refused(self, header: Header) -> str | None:
-        """Return a reason to skip a large message, or None to read it."""
+        """Return a reason to discard a large incoming message unread, given its header; None to read it."""
 
     def deliver(self, messages: list[Message], stream: Stream) -> None:
         """Process messages of an authenticated peer. Replies are sent through the stream."""

@@ -462,7 +462,7 @@ class Transport:
         self._logged.discard(EXHAUSTED)
 
     def _is_new(self, event: str) -> bool:
-        """Return whether to log this event, which is logged only once until its cause has ended."""
+        """Mark a log event as logged, and return whether it was unmarked, so that it is not repeated."""
         if event in self._logged:
             return False
         self._logged.add(event)
@@ -555,7 +555,7 @@ def _is_loopback(host: str) -> bool:
 
 
 class _StreamHandler(grpc.RpcMethodHandler):  # type: ignore[misc]  # grpc is untyped
-    """Serves a stream of bytes in both directions. gRPC's factory imports a module, which takes 2 ms."""
+    """A gRPC handler for a two-way stream of bytes. It replaces gRPC's own, whose import takes 2 ms."""
 
     request_streaming = response_streaming = True
     request_deserializer = response_serializer = unary_unary = unary_stream = stream_unary = None
@@ -575,7 +575,7 @@ class _StreamHandler(grpc.RpcMethodHandler):  # type: ignore[misc]  # grpc is un
 
 
 class _Service(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc is untyped
-    """Serves the streams of the protocol, of calls and of the status. Calls of other methods are counted."""
+    """Routes each incoming gRPC stream to its handler: protocol messages, application calls or status."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport

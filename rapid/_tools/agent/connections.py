@@ -23,7 +23,7 @@ REFUSAL = (
 
 
 class Limited(uvicorn.Config):
-    """The configuration of uvicorn, with a maximum number of connections and counters of closed ones."""
+    """A uvicorn configuration that also holds the limit of HTTP connections and counts closed ones."""
 
     def __init__(self, application: Any, most: int, counts: Counter[str], **rest: Any) -> None:
         super().__init__(application, http=Connection, **rest)

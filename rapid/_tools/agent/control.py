@@ -108,7 +108,7 @@ class MemberControl:
         return await self._cluster.schedules()
 
     async def change_schedule(self, name: str, *, delete: bool) -> None:
-        """Reset or delete the record of a schedule."""
+        """Clear the ticks that the cluster has recorded for a schedule, or ``delete`` its whole record."""
         try:
             async with asyncio.timeout(UPDATE_TIMEOUT):
                 await (self._cluster.delete_schedule if delete else self._cluster.reset_schedule)(name)

@@ -26,7 +26,7 @@ class Events:
         self._waiting: dict[asyncio.Event, asyncio.AbstractEventLoop] = {}
 
     def append(self, report: Report) -> None:
-        """Add a report for all readers."""
+        """Add an event to the log, and wake its readers."""
         with self._lock:
             self.last += 1
             self._reports.append(report)
@@ -38,7 +38,7 @@ class Events:
         self._wake()
 
     def can_resume(self, after: int) -> bool:
-        """Return whether all reports after this number are still retained."""
+        """Return whether the log still has all events whose number is above ``after``."""
         with self._lock:
             return self.last - len(self._reports) <= after <= self.last
 

@@ -77,7 +77,7 @@ class AgentProcess:
         return self.ended and self.status != 0 and not self.may_end
 
     def events(self, name: str) -> list[Report]:
-        """Return all reports with this event."""
+        """Return the JSON lines that the process has printed for the event with this name."""
         return [report for report in self.reports if report["event"] == name]
 
     def release(self) -> None:

@@ -9,7 +9,7 @@ from rapid.protocol.lease.offers import IDLE
 
 
 def without_marks(metadata: Mapping[str, str]) -> dict[str, str]:
-    """Return the metadata without the library's idle and sick markers, but with a sick member's reason."""
+    """Return a member's metadata without the library's internal flags, but with the reason for being sick."""
     return {
         key: value
         for key, value in metadata.items()

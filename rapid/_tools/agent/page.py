@@ -33,5 +33,5 @@ def page(*, with_placement: bool) -> tuple[str, str]:
 
 
 def _hash(text: str) -> str:
-    """Return the hash by which a policy allows an inline script or style."""
+    """Return the hash by which a content security policy allows an inline script or style."""
     return f"sha256-{b64encode(sha256(text.encode()).digest()).decode()}"

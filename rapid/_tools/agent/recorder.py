@@ -39,7 +39,7 @@ class Recorder:
         return report
 
     def alerted(self, about: Configuration, alert: Alert) -> None:
-        """Add an observer's alert to the history, and queue it briefly for the event stream."""
+        """Add an alert to the history, and queue it for the next batch of the admin endpoint's events."""
         origin = (str(about.cluster_id), about.version)
         self._alerts.append({**self.history.alerted(origin, alert), "version": about.version})
         if len(self._alerts) == 1:

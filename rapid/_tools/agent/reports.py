@@ -33,12 +33,12 @@ _NOT_IN_TEXT = ("t", "event", "settings", "package")
 
 
 def now(event: str, **fields: object) -> Report:
-    """Return a report with the current time."""
+    """Return an event of the agent's output as a JSON object with these fields and the current time."""
     return {"t": time.time(), "event": event, **fields}
 
 
 def as_listening(endpoint: object, node_id: object, settings: Settings) -> Report:
-    """Return the ``listening`` report of a member, with its settings and the directory of its package."""
+    """Return the agent's ``listening`` event, with the member's settings and its package directory."""
     values = {name: "inf" if value == inf else value for name, value in asdict(settings).items()}
     package = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
     return now("listening", endpoint=str(endpoint), node_id=str(node_id), settings=values, package=package)

@@ -223,7 +223,7 @@ def _convert_settings(entry: _Entry) -> dict[str, str | float]:
 
 
 def _merge(merged: dict[str, _Entry], entries: list[_Entry], warn: Warn) -> None:
-    """Add the entries of a source that takes precedence over those in ``merged``."""
+    """Add configuration values to ``merged``, overriding those of a source with lower precedence."""
     if seeds := next((entry for entry in entries if entry.field in SEEDS), None):
         for old in [merged.pop(field) for field in SEEDS if field in merged]:
             if old[:2] != seeds[:2]:
@@ -243,7 +243,7 @@ def _merge(merged: dict[str, _Entry], entries: list[_Entry], warn: Warn) -> None
 
 
 def _unprefixed(variable: str) -> str | None:
-    """Return the name of a variable without the prefix and in lower case, or None without the prefix."""
+    """Return an environment variable's name in lower case without ``RAPID_``; None without that prefix."""
     name = trim(variable).lower()
     return name[len(PREFIX) :] if name.startswith(PREFIX.lower()) else None
 

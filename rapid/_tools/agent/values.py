@@ -58,7 +58,7 @@ def read_duration(value: object, doubts: list[str]) -> float:
 
 
 def read_word(value: object, doubts: list[str]) -> str:
-    """Read an address, a host name or an id."""
+    """Parse a configuration value that is a single word: an address, a host name or an id."""
     return unquote(as_text(value)).rstrip(",; ")
 
 

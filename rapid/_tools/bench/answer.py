@@ -44,7 +44,7 @@ def _describe(cell: Cell, name: str) -> str:
 
 
 def _compare(pair: Pair, name: str) -> str:
-    """Compare two series. The one with the higher median comes first, so that no factor is below 1."""
+    """Return a sentence that compares the medians of the quantity ``name`` in two series of runs."""
     if not all(pair.read(name)):
         return _compare_unfinished(pair, name)
     if median(pair.read(name)[0]) > median(pair.read(name)[1]):
@@ -71,7 +71,7 @@ def _compare(pair: Pair, name: str) -> str:
 
 
 def _compare_unfinished(pair: Pair, name: str) -> str:
-    """Compare two series of which at least one has no result. A timeout gives a lower bound of the factor."""
+    """Return a sentence that compares two series of runs, of which at least one has no result."""
     for low, high in (pair, reversed(pair)):
         if name in DURATIONS and high.waits and low.column(name):
             bound = _divide_as_printed(min(high.waits), median(low.column(name)))

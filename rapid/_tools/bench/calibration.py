@@ -169,7 +169,7 @@ class Calibration:
         ]
 
     def error(self, processors: Processors) -> float:
-        """Return the weighted sum of all squared deviations, on a logarithmic scale."""
+        """Return how far simulations with these CPU costs are from real runs (weighted squared log ratio)."""
         return sum(
             WEIGHTS[name] * log(found[name] / value) ** 2
             for cluster, found in zip(self._clusters, self.simulate(processors), strict=True)

@@ -50,7 +50,7 @@ class Needs:
 
 
 def choose_layout(nodes: int, peers: Sequence[Peer], machine: Machine) -> Layout:
-    """Return the default layout, which is the same for all peers and does not depend on other programs."""
+    """Return the default members per process and timer slowdown, the same for all compared libraries."""
     if nodes <= _ALWAYS_SEPARATE:
         return Layout()
     fits = all(estimate(peer, nodes, Layout()).memory <= machine.memory for peer in peers)

@@ -38,14 +38,14 @@ class Pair(NamedTuple):
     after: Cell
 
     def read(self, name: str) -> tuple[list[float], list[float]]:
-        """Return one result from the successful runs of both series."""
+        """Return the values of the quantity ``name`` in the successful runs of each of the two series."""
         if not self._uses_all:
             return self.before.column(name), self.after.column(name)
         before, after = ([each[name] for each in cell.all_values if name in each] for cell in self)
         return before, after
 
     def compare(self, name: str) -> tuple[str, str, str]:
-        """Return the change of the median, the ratio and the verdict for one result."""
+        """Compare one quantity in the two series of runs: return its change, ratio and a verdict as text."""
         if (bound := self.find_bound(name)) is not None:
             factor = format_bound(bound)
             return NOTHING, f"at least {factor}", f"timed out: at least {factor} times as long"
@@ -106,7 +106,7 @@ class Pair(NamedTuple):
 
 
 def find_headline(experiment: str) -> str:
-    """Return the main quantity of an experiment."""
+    """Return the name of the measured quantity by which a benchmark experiment is summarized."""
     return HEADLINES.get(experiment, "bootstrap_seconds")
 
 
@@ -140,7 +140,7 @@ def _has_defaults(run: Run) -> bool:
 
 
 def tabulate_ratios(found: Iterable[Section]) -> list[list[str]]:
-    """Return a row of ``RATIO_HEADERS`` for the main quantity of each pair."""
+    """Return a table row for each two compared series of runs, with the ratio of their main quantity."""
     rows = []
     for section in found:
         name = find_headline(section.conditions.experiment)
@@ -162,7 +162,7 @@ def _qualify(name: str, cell: Cell) -> str:
 
 
 def _shorten(pair: Pair) -> str:
-    """Return the name of the baseline without the system, if both series have the same."""
+    """Return the label of the first of two compared series, without the library's name if they share it."""
     system = f"{pair.after.runs[0].system} "
     return pair.before.name.removeprefix(system)
 
@@ -222,7 +222,7 @@ def _index_series(runs: Iterable[Run]) -> dict[tuple[object, ...], Cell]:
 
 
 def comparison(pairs: Iterable[Pair]) -> list[list[str]]:
-    """Return a row of ``COMPARE_HEADERS`` for each number of each pair, or one row if a side has none."""
+    """Return a table row for each quantity of each two compared series; one row if either has no result."""
     rows = []
     for pair in pairs:
         old, new = (cell.runs[0] for cell in pair)

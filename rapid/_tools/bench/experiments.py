@@ -127,7 +127,7 @@ def _form_first(phase: Steps) -> Steps:
 
 
 def _chain(names: Sequence[str]) -> Steps:
-    """Return an experiment that runs these phases on one cluster. Each ends with the moment ``settled``."""
+    """Return an experiment that runs the named experiments one after another on the same cluster."""
 
     async def run(trial: Trial, options: Options) -> None:
         for name in names:

@@ -105,7 +105,7 @@ def _identify(run: Run) -> Row:
 
 
 def _measure(run: Run) -> Row:
-    """Return the results of the successful phases. In a sequence, each name begins with that of its phase."""
+    """Return a run's results as export columns. In a combined experiment, each is prefixed by its part."""
     row: Row = {}
     for phase in split_sequences([run]):
         prefix = f"{phase.experiment}_" * (run.experiment in SEQUENCES)

@@ -64,7 +64,7 @@ class Matrix:
             yield from self._predictions(version)
 
     def list_warnings(self) -> Iterator[str]:
-        """Yield the ways in which the plans differ from what the options suggest."""
+        """Yield warnings about experiments that cannot be simulated, and about lengthened pauses."""
         phases = dict.fromkeys(phase for name in self.experiments for phase in list_phases(name))
         if self.simulated and (left := [name for name in phases if name not in simulated.EXPERIMENTS]):
             yield f"--simulated leaves out {', '.join(left)}; it is for {', '.join(simulated.EXPERIMENTS)}"

@@ -21,7 +21,7 @@ PROGRAMS = Path(__file__).with_name("programs")
 
 
 def find_build_directory() -> Path:
-    """Return where peers are built: in the checkout, or else in the user's cache."""
+    """Return where the compared libraries are built: in the checkout, or else in the user's cache."""
     if is_checkout():
         return PEER_SOURCES / ".build"
     cache = os.environ.get("XDG_CACHE_HOME", "")
@@ -160,7 +160,7 @@ PEERS = (
 
 
 def find_sources(folder: str) -> Path:
-    """Return the directory with a peer's programs and its build script."""
+    """Return the directory with a compared library's benchmark programs and its build script."""
     return PROGRAMS / folder if (PROGRAMS / folder).is_dir() else PEER_SOURCES / folder
 
 
@@ -173,7 +173,7 @@ def named(name: str) -> Peer:
 
 
 def build(peers: Sequence[Peer], progress: Progress) -> dict[str, str]:
-    """Build the peers. Return the reason for each peer that could not be built, by name."""
+    """Build the compared libraries. Return the reason for each one that could not be built, by name."""
     missing = {}
     for peer in peers:
         progress.begin(f"building {peer.name}")

@@ -22,7 +22,7 @@ def name_outcome(run: Run) -> str:
 
 
 def split_sequences(runs: Iterable[Run]) -> Iterator[Run]:
-    """Yield the runs, with each run of a sequence replaced by its phases.
+    """Yield the runs, with each run of a combined experiment split into one run for each of its phases.
 
     The phases before a failure count as successful. Those after it never began, and are missing.
     """

@@ -75,7 +75,7 @@ def plots(section: Section) -> Iterator[Plot]:
 
 
 def _distributions(section: Section, what: str) -> Plot:
-    """Plot the share of processes that have the view over time, with one panel per size."""
+    """Plot the share of processes that have reached the expected view over time, for each cluster size."""
     cells = [cell for cell in section.cells if cell.times]
     # simulated sizes far beyond those of processes would need panels of their own
     real = sorted({cell.nodes for cell in cells if any(run.is_real for run in cell.counted)})
@@ -153,7 +153,7 @@ def add_title(figure: Figure, title: str) -> None:
 
 
 def mark_label(label: str, cells: Sequence[Cell]) -> str:
-    """Return the label of a series among these cells, with what a reader must know about its runs."""
+    """Return a series' legend label, with notes on virtual time and on failed or disturbed runs."""
     series = [cell for cell in cells if cell.label == label]
     counts = {"failed": sum(c.failed for c in series), "disturbed": sum(c.disturbed for c in series)}
     notes = ["virtual time"] * series[0].runs[0].is_simulated
@@ -260,7 +260,7 @@ def find_time(run: Run, name: str) -> float:
 
 
 def _first_runs(section: Section) -> Iterator[Run]:
-    """Yield one run per real series, at the largest size that most series have."""
+    """Yield a sample run of each series that is not simulated, at the cluster size that most have."""
     good: dict[int, list[Cell]] = {}
     for cell in section.cells:
         if any(run.outcome == OK and run.is_real for run in cell.runs):

@@ -44,7 +44,7 @@ class Prediction:
             self.world.add_members(plan.nodes - voters, votes=False)
 
     def run(self) -> None:
-        """Raise Overdue if the members do not agree in time, and TimeoutError if simulating is too slow."""
+        """Simulate the experiment. Raises Overdue without agreement in time, and TimeoutError if too slow."""
         world, experiment, options = self.world, self._plan.experiment, dict(self._plan.options)
         world.start(world.hosts[0].endpoint)
         self._agree("released")

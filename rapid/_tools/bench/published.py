@@ -22,7 +22,7 @@ CRASH: Published = {1000: ("~10 later than Memberlist", NOTHING, NOTHING, NOTHIN
 
 
 def find_counterpart(system: str) -> int | None:
-    """Return the index of the paper's system that corresponds to a peer, if there is one."""
+    """Return the index of a benchmarked library among the systems of the Rapid paper, or None."""
     if system.startswith("rapid"):
         return SYSTEMS.index("Rapid-C" if "voters" in system else "Rapid")
     return next((index for index, name in enumerate(SYSTEMS) if name.lower() == system), None)

@@ -288,6 +288,6 @@ def _html_table(header: Row, rows: Sequence[Row]) -> Iterator[str]:
 
 
 def _html_cell(text: str) -> str:
-    """Return a cell. A sentence gets room, and a number stays on one line with its range."""
+    """Return an HTML table cell, styled so that a sentence gets room and a number stays on one line."""
     kind = " class=prose" if len(text) > _LONGEST_NUMBER else " class=number" * text[:1].isdigit()
     return f"<td{kind}>{escape(text)}</td>"

@@ -38,7 +38,7 @@ STORED = "already stored"
 
 
 class Baseline(NamedTuple):
-    """The testbed and the stored session of the git revision that a benchmark compares against."""
+    """The git revision that a benchmark compares against: where it runs, and its id in the results file."""
 
     testbed: Testbed
     session: int
@@ -79,7 +79,7 @@ def run_plans(
 def load_results(
     plans: Iterable[Plan], origin: Origin, store: Store, session: int, *, resume: bool
 ) -> list[Run]:
-    """Return the runs of a session and, with ``resume``, the stored runs that it skipped."""
+    """Return the runs of one benchmark invocation and, with ``resume``, the earlier ones that it reused."""
     keys = {key for (key,) in store.rows("select id from runs where session = ?", session)}
     if resume:
         asked = {_normalize(plan, origin) for plan in plans}

@@ -95,7 +95,7 @@ class Run:
 
     @property
     def deviation(self) -> str:
-        """The variant's label without settings at their defaults, so that equal settings give one label."""
+        """A label of the settings in which this run differs from the defaults."""
         defaults = read_defaults(self.origin, self.system)
         return name_deviation(self.variant, json.loads(self.changes), defaults)
 

@@ -33,7 +33,7 @@ class Conditions:
     options: str
 
     def describe(self) -> dict[str, str]:
-        """Return a text for each condition but the experiment."""
+        """Return the commit, environment and options of these benchmark runs as texts, by name."""
         options = ", ".join(f"{name} {value:g}" for name, value in json.loads(self.options).items())
         commit = "several commits" if self.code is None else f"commit {self.code}"
         return {"code": commit, **self.circumstances.describe(), "options": options}
@@ -112,7 +112,7 @@ class Cell:
 
     @cached_property
     def all_values(self) -> list[Values]:
-        """The numbers of each successful run, including the disturbed ones."""
+        """Each successful run's results by quantity, even if other programs disturbed the run."""
         return list(map(compute_values, self.successful))
 
     @cached_property
@@ -128,7 +128,7 @@ class Cell:
         return waits if len(waits) == len(self.counted) else []
 
     def column(self, name: str) -> list[float]:
-        """Return one result from each used run that has it."""
+        """Return the values of the quantity ``name`` in this series' runs that count in the statistics."""
         return [values[name] for values in self.values if name in values]
 
     def problems(self) -> list[str]:

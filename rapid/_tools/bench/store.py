@@ -27,7 +27,7 @@ _BUSY_TIMEOUT = 120.0
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A member or server of a run. ``group`` is the key of its process in the usage of a moment."""
+    """A member or server of a benchmark run. ``group`` is its key in the CPU and memory measurements."""
 
     name: str
     role: str
@@ -60,7 +60,7 @@ class HostRecord:
 
 @dataclass(frozen=True, slots=True)
 class Reported:
-    """The members' own report: their settings as JSON, and a digest of the package that they imported."""
+    """What a run's members stated they ran: their settings as JSON, and a digest of their package."""
 
     settings: str
     sources: str | None
@@ -262,7 +262,7 @@ class Store:
         return int(self.rows("select count(*) from runs")[0][0])
 
     def origins(self) -> dict[int, Origin]:
-        """Return the origin of each session, by id."""
+        """Return the code, machine and command of each stored benchmark invocation, by its id."""
         found = self.records("select * from sessions order by id")
         return {record.pop("id"): Origin(**record) for record in found}
 

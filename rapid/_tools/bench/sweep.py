@@ -74,7 +74,7 @@ def _mixes_units(values: Sequence[str]) -> bool:
 
 
 def combine(axes: Sequence[Sequence[Changes]]) -> list[Variant]:
-    """Return each combination of the axes once. Raises RapidError if two axes have the same setting."""
+    """Return each combination of the ``--vary`` values. Raises RapidError if a setting is varied twice."""
     _require_distinct([name for axis in axes for name in axis[0]], RapidError)
     variants = {}
     for parts in product(*axes):

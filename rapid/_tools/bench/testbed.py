@@ -27,13 +27,13 @@ from rapid.errors import RapidError
 
 
 class Testbed(Protocol):
-    """Machines that have the package and the peers."""
+    """The machines on which benchmarks run, with this package and the compared libraries installed."""
 
     origin: Origin
 
     @property
     def missing(self) -> Mapping[str, str]:
-        """The reason for each peer that cannot run here, by name."""
+        """The reason why each compared library that is unavailable here cannot run, by its name."""
 
     @property
     def fault_obstacle(self) -> str | None:

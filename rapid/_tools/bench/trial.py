@@ -90,7 +90,7 @@ class Trial:
 
     @property
     def joiners(self) -> list[AgentProcess]:
-        """The members without the founder, which the others may need as a seed."""
+        """All members except the first, which founded the cluster and serves as the seed."""
         return self.members[1:]
 
     @property
@@ -124,14 +124,14 @@ class Trial:
         return [report for report in reports if "settings" in report]
 
     def measure(self, name: str, *, memory: bool = False) -> Moment:
-        """Measure everything now, and store it as the moment ``name``."""
+        """Record the time and the resource usage of the running processes, under the label ``name``."""
         running = [participant.agent for participant in self._participants if participant.killed is None]
         moment = self.deployment.measure(name, running, memory=memory)
         self.moments.append(moment)
         return moment
 
     def measure_last(self, name: str) -> None:
-        """Measure everything, including memory. The cluster cannot be used afterwards."""
+        """Record the final resource usage, including memory. The cluster cannot be used afterwards."""
         if isinstance(self.deployment, LocalDeployment):
             # beside hundreds of busy processes, this one would need minutes to read their memory
             self.deployment.suspend(self.members)

@@ -60,7 +60,7 @@ class CallServer:
             self.transport.stats[what] += 1
 
     def admit(self, name: bytes, size: int) -> Service | tuple[int, bytes]:
-        """Reserve room for a request and return its service, or the refusal. Thread-safe."""
+        """Reserve room for a request and return its handler's service, or an error reply. Thread-safe."""
         service = self.services.get(name)
         if service is None:
             return ABSENT, encode_reason(f"it does not offer {name.decode(errors='replace')!r}")
@@ -252,7 +252,7 @@ class CallerStream:
         self._outbox.put(reply)
 
     def _translate(self, kind: int) -> int:
-        """Return the kind of reply to send: ``REFUSED`` in place of ``ABSENT`` for a caller of 0.2.0."""
+        """Return the reply kind to send. A caller of 0.2.0 gets ``REFUSED`` for "no such service"."""
         return REFUSED if kind == ABSENT and not self._is_extended else kind
 
 

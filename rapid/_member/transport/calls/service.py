@@ -132,12 +132,12 @@ class Service:
             reply(REFUSED, encode_reason(f"the event loop of service {self.name!r} is closed"))
 
     def exchange(self, request_size: int, reply_size: int) -> None:
-        """Count a call's queued reply against the byte limit, in place of its request. Thread-safe."""
+        """Count a call's queued reply, in place of its request, among the bytes in flight. Thread-safe."""
         with self._lock:
             self.budget.size += reply_size - request_size
 
     def release(self, size: int, reply_size: int) -> None:
-        """Remove a call of ``size`` bytes from the budget, after its reply. Thread-safe."""
+        """Stop counting an answered call as in flight, and let waiting requests start. Thread-safe."""
         with self._lock:
             self.budget.release(size)
             self._sent += reply_size
@@ -229,7 +229,7 @@ class Service:
         self._reply(reply, kind, payload)
 
     def _admit_response(self, size: int) -> bool:
-        """Count a response's bytes, and return True; return False if a large one would exceed the limit."""
+        """Count a response's bytes as unsent; return False instead if a large one exceeds the byte limit."""
         # a bare status, such as that an item is not ready yet, says nothing of the responses to come
         self._expected += (size - self._expected) * (RESPONSE_WEIGHT if self._expected > 1 else 1.0)
         if size > SMALL_PAYLOAD and self._produced - self._sent + size > self.budget.size_limit:

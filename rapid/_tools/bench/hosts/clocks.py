@@ -12,7 +12,7 @@ _SAMPLES = 12
 
 
 class Clock(NamedTuple):
-    """A host's clock minus the controller's, in seconds.
+    """A remote host's clock minus that of the machine that directs the benchmark, in seconds.
 
     The true offset is within ``error`` of it, however unequal the delays of the two directions are.
     """
@@ -22,7 +22,7 @@ class Clock(NamedTuple):
 
 
 def estimate(sent: float, read: float, received: float) -> Clock:
-    """Return the offset of a clock that showed ``read`` between two readings of the controller's."""
+    """Return the offset of a remote clock that showed ``read`` between two readings of the local one."""
     return Clock(read - (sent + received) / 2, abs(received - sent) / 2)
 
 

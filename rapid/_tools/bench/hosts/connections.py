@@ -23,7 +23,7 @@ class Capacity(NamedTuple):
 
 
 class Connections:
-    """The workers on all hosts. ``close`` makes them remove everything."""
+    """The connections to the benchmark's helper process on each remote host. ``close`` cleans them up."""
 
     def __init__(self, logins: Sequence[Login]) -> None:
         self.logins = {login.name: login for login in logins}

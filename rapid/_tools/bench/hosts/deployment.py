@@ -35,7 +35,7 @@ _CLOCK_JUMP = 0.1
 
 @dataclass(slots=True, eq=False)
 class RemoteHost:
-    """A host with a running worker. ``address`` is the IP address of its members."""
+    """A connected remote host of a benchmark. ``address`` is the IP address of its members."""
 
     link: Link
     workspace: str
@@ -56,7 +56,7 @@ class _Handle:
 
 
 class RemoteAgent(AgentProcess):
-    """A process on a host."""
+    """A benchmark process on a remote host, controlled by requests to that host."""
 
     def __init__(self, key: int, name: str, host: RemoteHost) -> None:
         self.handle = _Handle(key)
@@ -71,7 +71,7 @@ class RemoteAgent(AgentProcess):
 
 
 class _RemoteFleet(Fleet):
-    """Waits for reports that arrive from workers."""
+    """The benchmark processes on remote hosts, with methods to wait for the events that they print."""
 
     def notify(self) -> None:
         self._news.set()

@@ -61,7 +61,7 @@ Event = dict[str, Any]
 
 
 class Reply(NamedTuple):
-    """The result of a request, and the controller's time of its arrival."""
+    """A remote host's answer to a request, and the local time of its arrival."""
 
     result: Any
     at: float
@@ -123,7 +123,7 @@ class Link:
         return future
 
     def error(self, cause: str) -> HostError:
-        """Return the error for a cause on this host."""
+        """Return a HostError whose message names this host and the cause."""
         return HostError(f"host {self.name}: {cause}")
 
     def close(self) -> None:

@@ -28,7 +28,7 @@ from rapid.errors import RapidError
 
 
 class RemoteTestbed:
-    """Connected hosts, which implement ``Testbed``. ``source`` is the directory that holds the package."""
+    """The remote hosts on which a benchmark runs. ``source`` is the directory that holds the package."""
 
     def __init__(
         self, inventory: Path, connections: Connections, origin: Origin, source: Path, scratch: Path
@@ -51,7 +51,7 @@ class RemoteTestbed:
         return next((f"host {host.name}: {cause}" for host, cause in causes if cause), None)
 
     def set_up(self, peers: Sequence[Peer]) -> None:
-        """Build the peers here, and bring them and the package to all hosts."""
+        """Build the compared libraries on this machine, and install them and this package on all hosts."""
         self._connections.assign_addresses()
         with Progress(len(peers)) as progress:
             self.missing = build(peers, progress)

@@ -64,7 +64,7 @@ class PacketFilter:
 
 
 def remove_table(table: str) -> None:
-    """Remove the rules, if they exist."""
+    """Delete this nftables table with its rules for dropping packets, if it exists."""
     _apply(f"add table ip {table}\ndelete table ip {table}")
 
 

@@ -46,7 +46,7 @@ class Worker:
         self._listener = socket.socket()
 
     def open(self, parent: str) -> tuple[str, Facts]:
-        """Create the workspace. Return its path and the properties of the host."""
+        """Create the benchmark's directory below ``parent``. Return its path and this host's properties."""
         if not sys.platform.startswith("linux"):
             raise OSError(f"benchmarks need Linux, and this is {sys.platform}")
         try:
@@ -142,7 +142,7 @@ class Worker:
         return {"at": moment.at, "traffic": traffic, "busy": moment.busy, "own": moment.own, "usage": usage}
 
     def end(self) -> float:
-        """End the run, and return the longest delay of its scheduled actions."""
+        """Kill the run's processes, and return the most seconds by which a timed join or signal was late."""
         self._members.end()
         self._space.check_space()
         return self._members.late
