@@ -116,8 +116,8 @@ finally:
 def is_safe(version: str, value: str | None, *, was_imported: bool) -> bool:
     """Return whether forked children are safe with this version of gRPC.
 
-    ``value`` is the value of the environment variable, or None when it is not set. ``was_imported`` tells
-    whether gRPC had been imported before this module.
+    ``value`` is that of the environment variable for gRPC's fork support, or None when it is not set.
+    ``was_imported`` tells whether gRPC had been imported before this module.
     """
     if _number(version) < _FIRST_UNSAFE:
         return True
@@ -178,9 +178,9 @@ def start_real_poller() -> None:
 
 @cache
 def let_children_end() -> None:
-    """Make sure that forked children can end, also with versions of gRPC that would block them.
+    """Prevent forked children from hanging at exit, as they would with some versions of gRPC.
 
-    This keeps grpc.aio in use until the process ends, so that no child frees its last object.
+    This keeps grpc.aio in use until the process ends, so that no child frees the last grpc.aio object.
     """
     if _number(grpc.__version__) < _FIRST_TO_LET_CHILDREN_END:
         grpc.aio.init_grpc_aio()

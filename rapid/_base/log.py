@@ -78,7 +78,7 @@ class Log:
 
     @property
     def is_configured(self) -> bool:
-        """Whether the application receives events, so that none is printed to standard error."""
+        """Whether the application has set up logging, so that no event is printed to standard error."""
         return self.tap is not None or _uses_structlog() or _has_receiver(LOGGER, logging.CRITICAL)
 
     def flushed(self) -> Future[None] | None:

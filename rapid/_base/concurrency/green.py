@@ -125,7 +125,7 @@ def own_thread() -> Iterator[None]:
 
 
 def _end_hub(hub: Any) -> None:
-    """Destroy a gevent hub but keep its loop, which a socket that outlives the thread needs to close."""
+    """Destroy a gevent hub, but keep its event loop: sockets that outlive the thread need it to close."""
     if type(hub.loop).__module__ != "gevent.libev.corecext":  # the only loop that frees itself
         finalize(hub, hub.loop.destroy).atexit = False
     hub.destroy(destroy_loop=False)

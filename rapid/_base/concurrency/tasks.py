@@ -41,7 +41,7 @@ def is_cancelled(task: asyncio.Task[Any]) -> bool:
 
 
 def is_being_closed(error: BaseException, task: asyncio.Task[Any] | None) -> bool:
-    """Return whether a task's coroutine got this error from outside, as from the garbage collector."""
+    """Return whether ``error`` comes from closing a task's coroutine, as the garbage collector does."""
     if not isinstance(error, asyncio.CancelledError | GeneratorExit):
         return False
     return task is None or asyncio.current_task(task.get_loop()) is not task

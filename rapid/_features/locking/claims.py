@@ -123,7 +123,7 @@ class Claim:
         return self.since + self.timeout if self.verdict is None else inf
 
     def interrupt(self) -> None:
-        """Tell the holder to stop. The claim stays until its body has ended."""
+        """Tell the code that holds this lock to stop. The lock stays held until that code has ended."""
         self.must_stop = True
         if self.held is not None:
             self.held.stop.set()
@@ -255,7 +255,7 @@ class Claims:
         self.changed.fire()
 
     def follow(self, view: View | None) -> None:
-        """Track this member's identity in the next view, and tell all lock holders to stop if it changes.
+        """Apply a view, and tell all lock holders to stop if this member's cluster or node id changes.
 
         ``view`` is None if the view lacks this context's offer, which also stops the holders.
         """
@@ -279,10 +279,10 @@ class Claims:
             self._lapse = self._library.loop.call_later(self._time_left(), self._interrupt)
 
     async def answer(self, sender: Endpoint, payload: bytes) -> bytes:
-        """Handle a call from the grantor: apply its grants and refusals, and answer a poll with a report.
+        """Handle a call from the grantor: apply its grants and refusals, and list claims if it asks.
 
-        The first report of a session lists all claims, and later ones list the changes. The sender may be a
-        relay, so only the session identifies the grantor.
+        The first response in a series of polls (a *session*) lists all claims, and later ones list the
+        changes. Another member may have relayed the call, so only the session identifies the grantor.
         """
         try:
             identity, session, polls, verdicts = Poll.decode(payload)
@@ -352,7 +352,11 @@ class Claims:
         claim.notify()  # the waiter's own timer is late after its host has slept
 
     def _check_session(self, tenure: Tenure, identity: tuple[str, str], session: Stamp) -> None:
-        """Raise NotExecuted for a grantor's call to another process or tenure, or from an old session."""
+        """Raise NotExecuted for an outdated call from a grantor.
+
+        A call is outdated if it addresses an earlier membership of this process or another process, or if a
+        grantor has begun a newer series of polls (a *session*).
+        """
         if tenure is not self._tenure or identity != tenure.identity or session < tenure.session:
             raise NotExecuted("it has another identity, or follows a later grantor")
 
@@ -394,7 +398,7 @@ class Claims:
         return self._tenure.until - END_BEFORE * self._client.durations.held - self._clock()
 
     def _interrupt(self) -> None:
-        """Tell all holders to stop, because the lease or the tenure is ending. Waiters keep waiting."""
+        """Tell all lock holders to stop, as the lease or the membership is ending. Waiters keep waiting."""
         lost = [claim for claim in self.list_held() if not claim.must_stop]
         for claim in lost:
             claim.interrupt()

@@ -55,9 +55,10 @@ _NO_NEWS = Report(False, (), ())
 
 
 def _count_serials(services: Services) -> Iterator[int]:
-    """Create the counter for fencing tokens and sessions.
+    """Create the counter that numbers a grantor's fencing tokens and its series of polls.
 
-    All contexts of a member share it, because the next one may become the grantor in the same view.
+    All contexts of a member share the counter, because the next context may become the grantor in the same
+    view.
     """
     return itertools.count(1)
 
@@ -105,7 +106,7 @@ class Views:
         return self.newest is not None and bool(find_offers(self.newest, member, "singleton", self.name))
 
     def list_possible_holders(self, view: View) -> Sequence[Member]:
-        """Return the members with an offer for these locks, and older members, which need no offer."""
+        """Return the members that may hold these locks: those with an offer, or too old to make one."""
         if (marked := self.client.find_marked_members(view)) is None:
             return view.members  # the levels are those of a newer view, which comes next
         return [
@@ -272,7 +273,7 @@ class Grantor:
                 await asyncio.sleep(PAUSE)
 
     async def _call(self, peer: _Peer, batch: int, *, polls: bool, parked: float = 0.0) -> Report:
-        """Send at most ``batch`` verdicts, and return the member's report, which is empty without ``polls``.
+        """Send a member up to ``batch`` grants and refusals. With ``polls``, return its claims in reply.
 
         Raises:
             CallError: The verdicts are queued again. A member ignores those that it has taken already.
@@ -291,7 +292,7 @@ class Grantor:
             raise OutcomeUnknown("its response is malformed") from None
 
     def _apply(self, peer: _Peer, is_whole: bool, ended: Sequence[int], claims: Sequence[Listed]) -> None:
-        """Update the grantor's table from a member's :class:`Report`, given as its fields."""
+        """Update the grantor's table of locks with the claims that a member has listed or ended."""
         if is_whole:
             listed = {claim.number for claim in claims}
             ended = [number for number in peer.entries if number not in listed]

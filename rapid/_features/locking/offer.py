@@ -44,7 +44,10 @@ class LockOffer:
         self._pass_on()
 
     def withdraw(self) -> None:
-        """Withdraw the offer early, with the singleton's, to save a view change. No lock may be held."""
+        """Withdraw the offer that says this member may hold locks. Call it only when no lock is held.
+
+        Doing so early, together with the offer to be the grantor, saves a view change.
+        """
         self._services.lease.offer(self._block, None)
 
     def _announce(self) -> None:

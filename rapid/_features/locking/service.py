@@ -139,7 +139,7 @@ class Service(LockBlock):
         self._main.add_done_callback(lambda task: self._end(None if task.cancelled() else task.exception()))
 
     def _end(self, error: BaseException | None) -> None:
-        """Wake the callers that wait for the entry or the exit. Also called if the library's thread ends."""
+        """Wake the callers that wait to enter or exit the context, also if the library's thread has ended."""
         self._thread.leave(self._end)
         for future in (self._ended, self._started):
             if not future.done():

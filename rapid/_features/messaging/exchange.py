@@ -162,7 +162,7 @@ class Exchange:
         self._start(peer)
 
     async def answer(self, sender: Endpoint, request: bytes) -> bytes:
-        """Receive a batch, and respond with the number of the next message that its sender will get."""
+        """Receive a batch of messages, and respond with the number of the next one this member will send."""
         self.follow_view()
         batch = self._decode(request)
         if (peer := self.peers.get(sender)) is None:
@@ -205,7 +205,7 @@ class Exchange:
             pass
 
     def stop(self) -> None:
-        """Stop sending. Listeners that still lack messages learn of the loss from the member's ledger."""
+        """Stop sending and drop the queued messages. Record which listeners must be told of a loss."""
         self._stopped = True
         self._confirm()  # only cancels its timer
         self.wake()
@@ -244,7 +244,7 @@ class Exchange:
             self._confirming = self._confirming or self._loop.call_later(CONFIRM_DELAY, self._confirm)
 
     def _confirm(self) -> None:
-        """Ask each listener that has not confirmed all messages to do so now, by sending it a batch."""
+        """Send a batch to each listener with unconfirmed messages, so that it confirms their receipt now."""
         if self._confirming is not None:
             self._confirming.cancel()
             self._confirming = None

@@ -65,7 +65,10 @@ class Ledger:
         services.before_leave(self._send_farewell)
 
     def open(self, service: str, queue_limit: int) -> Account:
-        """Return the account for a new context. Raise StateError if one is open, or the member is leaving."""
+        """Start counting a new context's messages on a topic, and return the record that holds the count.
+
+        Raises StateError if the member already has a context for this topic, or is leaving.
+        """
         with self._lock:
             if self._is_leaving:
                 raise StateError("the member is leaving")
@@ -82,7 +85,7 @@ class Ledger:
             return account
 
     async def _send_farewell(self) -> None:
-        """Send the listeners the final message counts before leaving, so they need not call ``missed``."""
+        """Before leaving, send the listeners the final message counts, so they report no false loss."""
         with self._lock:
             self._is_leaving = True
             ended = {service: account for service, account in self._accounts.items() if not account.is_open}

@@ -14,9 +14,9 @@ The member states ``UNCONFIRMED`` before it stops waiting for a listener's confi
 
 
 def is_sender(member: Member) -> bool:
-    """Return whether a member only sends, and waits for the confirmation of each message.
+    """Return whether a member only publishes messages, and waits for the confirmation of each.
 
-    Its failure loses no message, so listeners neither poll it nor call ``missed`` for it.
+    The failure of such a member loses no message, so listeners neither poll it nor report a loss.
     """
     return member.metadata.get(SENDER_KEY) == CONFIRMED
 

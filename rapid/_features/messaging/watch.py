@@ -48,7 +48,10 @@ _ALARM = struct.Struct("<16sH")
 
 
 class Watch:
-    """Detects lost messages by polling quiet members. Its *alarms* make all listeners poll every member."""
+    """Detects lost messages by asking quiet members how many they have published.
+
+    It can also send an *alarm*, a message that makes all listeners ask too.
+    """
 
     def __init__(self, services: Services, service: str, exchange: Exchange, inbox: Inbox) -> None:
         self._services = services

@@ -227,7 +227,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
                 await self._store(value, record.move_to(record.position))
 
     async def _step(self, token: FencingToken) -> float:
-        """Do the owner's next action, such as claiming and running a tick. Return the seconds to wait."""
+        """Do the schedule owner's next action, such as running a due tick. Return the seconds to wait."""
         await self._carry_over()
         now = await self._read_time()
         view, (value, stored) = self._cluster.view, self._read()
@@ -272,7 +272,11 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         return now
 
     def _must_start(self, record: Progress, now: int) -> bool:
-        """Return whether this member must run the tick that the schedule's record has already claimed."""
+        """Return whether this member must run the job for the last tick in the schedule's stored record.
+
+        That is so if the run is recorded as unfinished, or if this member has reserved the tick and can still
+        start it in time.
+        """
         if record.unfinished:
             return record.claim != self._job.finished
         is_own_claim = self._unstarted is not None and self._unstarted.claim == record.claim
@@ -354,7 +358,10 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     # every member
 
     async def _watch(self) -> None:
-        """On every member: track the schedule's record, and report conflicts and unstarted ticks."""
+        """Keep reading the schedule's stored record, to report skipped ticks and an owner with another job.
+
+        This runs on every member that has entered the schedule.
+        """
         while not self._services.closed:
             # a damaged record, a limit or a failing `where`: the singleton meets these too, and reports them
             with suppress(Exception):
@@ -407,7 +414,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         self._show_problem("conflict", f"members differ in the schedule {self._name!r}: {reason}")
 
     def _report_unstarted(self, record: Progress | None = None) -> None:
-        """Report a tick that was claimed here but never started as missed, unless it can still run."""
+        """Report a tick as missed if this member reserved it but never ran it, unless it can still run."""
         claimed, self._claimed = self._unstarted, None
         if claimed is None or claimed.unfinished:
             return

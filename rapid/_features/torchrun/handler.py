@@ -93,7 +93,7 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
         return True
 
     def _open_store(self) -> int:
-        """Replace this node's store, in which the workers of the last round have left their keys."""
+        """Start a new PyTorch ``TCPStore``, without the keys of earlier workers, and return its port."""
         self._server = TCPStore(self._rounds.cluster.endpoint.host, 0, is_master=True, wait_for_workers=False)
         return int(self._server.port)
 
@@ -128,7 +128,10 @@ def _call_on_thread(call: Callable[[Any], Result], argument: object) -> Future[R
 
 
 async def _bind(options: Options, local: str | None) -> Rounds:
-    """Create and bind the member: at a free local seed address, else the first seed's port, else any port."""
+    """Create this node's cluster member, and make it listen.
+
+    The member takes a free seed address of this machine, or else the first seed's port, or else any port.
+    """
     first, given = options.seeds[0], options.member
     wildcard, own = "::" if ":" in first.host else "0.0.0.0", rapid.Endpoint(local, 0) if local else "auto"
     # a machine may resolve its own name to a loopback address, so only an address says where to listen

@@ -34,7 +34,7 @@ class ClosedError(Exception):
 
 
 class Group(NamedTuple):
-    """The result of a rendezvous: its name, its nodes by rank, this node's rank, and rank 0's store."""
+    """The torchrun nodes that train together, with this node's rank and rank 0's key-value store."""
 
     name: str
     nodes: list[str]
@@ -43,7 +43,10 @@ class Group(NamedTuple):
 
 
 class Rounds:
-    """One node's part in the rendezvous. Its coroutines share one loop; ``count_*`` are thread-safe."""
+    """Agrees with the other torchrun nodes on each group of nodes that trains together.
+
+    Its coroutines share one event loop. The ``count_*`` methods are thread-safe.
+    """
 
     def __init__(self, cluster: rapid.Cluster, options: Options) -> None:
         self.cluster, self._options, self._now = cluster, options, asyncio.get_running_loop().time
@@ -77,7 +80,7 @@ class Rounds:
                     return group, meeting.result()
 
     def count_lost(self) -> int:
-        """Return how many nodes have left the running group. An abort counts as the loss of all."""
+        """Return how many nodes have left the group that is training; all of them if the job was aborted."""
         if self._group is None or (self.is_closed and not self.is_aborted):
             return 0
         return len(self._group.nodes) if self.is_aborted else self._count_missing(self._group)

@@ -105,7 +105,7 @@ class Guard:
     # for the owner
 
     def enter(self, task: Task) -> Watch:
-        """Start guarding the current task, which runs a function of the application, until :meth:`leave`."""
+        """Enforce the lease on the current task, which runs application code, until :meth:`leave`."""
         watch = self._work[task] = Watch(task)
         watch.is_function, watch.handled_before = True, sys.exception()
         found = guards.get()
@@ -121,7 +121,7 @@ class Guard:
             self._settle_soon()
 
     def stop(self, *, repeats_at_deadline: bool = False) -> None:
-        """Record that the owner is about to cancel the functions, which must end before the lease expires.
+        """Record that the work's functions are about to be cancelled, and must end before the lease does.
 
         With ``repeats_at_deadline``, a renewal extends the time for a clean-up, but a task that has swallowed
         the cancellation is still cancelled again at the original deadline.
@@ -143,7 +143,7 @@ class Guard:
         return [task for task, watch in self._work.items() if watch.is_cleaning_up and not watch.is_clean_up]
 
     def expect_end(self, task: Task) -> asyncio.Future[None]:
-        """Return a future that resolves when a task ends, or when the guard stops waiting for the task."""
+        """Return a future that resolves when a task ends, or when the library stops waiting for the task."""
         if (ended := self._waits.get(task)) is None:
             ended = self._loop.create_future()
             if self.is_closed:
@@ -157,7 +157,7 @@ class Guard:
         return ended
 
     def expect_work(self) -> list[asyncio.Future[None]]:
-        """Return a future for the end of each task that the owner must wait for; see :meth:`expect_end`."""
+        """Return a future for the end of each task that must stop before the item or lock is released."""
         return [self.expect_end(task) for task in self.list_work()]
 
     def end_tasks(self) -> list[asyncio.Future[None]]:
@@ -171,7 +171,7 @@ class Guard:
         return self.expect_work() if self._work else []
 
     def close(self) -> None:
-        """Stop guarding because the work has ended. Resume any remaining tasks, and report them as strays."""
+        """Stop enforcing the lease, because the work has ended. Resume and report any tasks that remain."""
         self.is_closed = self.is_over = self._is_ending = True
         self.is_gone = self._leftovers is None and not self._has_late_tasks
         for timer in filter(None, (self._deadline, self._hold_limit, self._wait_limit)):
@@ -192,7 +192,7 @@ class Guard:
                 self._owner.report_stray(task, watch.created_at)
 
     def give_up(self, waited: float) -> None:
-        """Stop waiting for cancelled tasks that have not ended, report them, and close the guard.
+        """Stop waiting for cancelled tasks that have not ended, report them, and treat the work as over.
 
         The tasks are cancelled again whenever they do anything but clean up.
         """
@@ -209,7 +209,7 @@ class Guard:
         self.close()
 
     def report_overrun(self) -> None:
-        """Report an overrun if the lease has expired, at most once for this guard."""
+        """Report, at most once, that the work is still running although its lease has expired."""
         if not (self._has_overrun or self._lease.valid):
             self._has_overrun = True
             self._owner.report_overrun()
@@ -352,7 +352,7 @@ class Guard:
                     watch.is_ahead = True
 
     def _is_due(self, watch: Watch) -> bool:
-        """Return whether the guard itself must now cancel a background task."""
+        """Return whether a background task of exclusive work must be cancelled now, as the work is ending."""
         if watch.task.done() or (watch.is_clean_up and self._work):
             return False
         return watch.must_end or (self.is_over and self._is_in_cancelled_group(watch))
@@ -362,7 +362,7 @@ class Guard:
         return not watch.is_clean_up and any(host in self._work for host in hosts)
 
     def _is_bypassed(self, watch: Watch) -> bool:
-        """Return whether the function that created a task was cancelled without the guard seeing the call.
+        """Return whether the function that created a task was cancelled without the library noticing.
 
         That happens if the function's ``task.cancel`` was stored before :func:`.steps.tap` replaced it, as in
         a signal handler.
@@ -461,7 +461,7 @@ class Guard:
             self._loop.call_soon(self._settle)
 
     def _settle(self) -> None:
-        """Cancel the background tasks that must end, and close the guard if no work remains."""
+        """Cancel the background tasks that must end, and stop enforcing the lease if no work remains."""
         self._is_settling = False
         self._is_ending = not any(watch.is_function for watch in self._work.values())
         self._adopt_due()

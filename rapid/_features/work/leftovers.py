@@ -34,7 +34,7 @@ class Leftovers:
         return bool(self._ending)
 
     def let_go(self, task: Task) -> None:
-        """Stop guarding a task, and the tasks that it starts."""
+        """Let a task that outlives exclusive work run without lease checks, with the tasks that it starts."""
         self._free.add(task)
 
     def keep_cancelling(self, watch: Watch) -> None:

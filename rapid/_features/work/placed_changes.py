@@ -95,7 +95,7 @@ class PlacedChanges(Generic[Key]):
                 self._skip_outdated()
 
     def _queue(self, change: Change) -> bool:
-        """Queue a change for placement if it carries a view, and return whether it does."""
+        """If a membership change has a view, queue it for the assignment of shards, and return True."""
         if isinstance(change, ViewGap | Evicted | RejoinFailed) or _merges(change):
             self._drop()
         if not isinstance(change, ViewChange | ViewGap):
@@ -108,7 +108,7 @@ class PlacedChanges(Generic[Key]):
         return True
 
     def _skip_outdated(self) -> None:
-        """Abandon the placement of all queued views but the newest. Owning nothing in a view is safe."""
+        """Skip assigning shards in all queued views but the newest. Owning nothing in a view is safe."""
         self._cancel_placing()
         self._unplaced = len(self._views) - 1
 

@@ -267,7 +267,7 @@ class Reporter:
     # work without a worker
 
     def _check(self) -> None:
-        """Warn once of a lasting lack of a lease or of workers, or of members with different settings."""
+        """Warn once if a context stays without a lease or item owners, or if members' settings differ."""
         block = self._block
         grace = LEASE_GRACE + embargo_time(block.services.settings) / CHECK_INTERVAL
         is_expected = block.paused or block.services.lease.is_warming_up

@@ -144,7 +144,7 @@ class BlockState(Generic[Key]):
         self.ready.fire()
 
     def _find_handoffs(self, view: View) -> dict[Hashable, float]:
-        """Return the hand-off time of each process that announces one for this context."""
+        """Return the seconds that each member announces for handing off this context's items."""
         handoffs: dict[Hashable, float] = {}
         for endpoint in view.offers if view.follows_offers else ():
             offers = find_offers(view, endpoint, self.job.kind, self.job.name)
@@ -203,7 +203,7 @@ class BlockState(Generic[Key]):
 
     @property
     def renewal(self) -> LeaseRenewed | None:
-        """The newest lease renewal, or None unless it is for ``view`` or a later version."""
+        """The newest lease renewal, or None if it was granted in another cluster or before ``view``."""
         event, view = self._renewal, self.view
         if event is None or view is None or str(event.cluster_id) != view.cluster_id:
             return None
@@ -211,7 +211,7 @@ class BlockState(Generic[Key]):
 
     @property
     def has_lease(self) -> bool:
-        """Whether the lease lasts for more than ``margin``, so that work may run."""
+        """Whether enough of the lease remains for work to run: more than the time that work needs to stop."""
         return self.clock() < self.ownership.until - self.margin
 
     @property

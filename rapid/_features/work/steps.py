@@ -64,13 +64,13 @@ class StepGuard(Protocol):
     """Whether the timers that the guarded work sets record this guard in :data:`timers`."""
 
     def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
-        """Register a task with the guard, and return whether the guard must check each of its steps."""
+        """Register a task, and return whether the lease must be checked at each of the task's steps."""
 
     def admit(self, task: Task, step: Step) -> bool:
-        """Return whether a task's step may run now. If not, the guard must call ``step.retry()`` later."""
+        """Return whether the lease lets a task's step run now. If not, call ``step.retry()`` later."""
 
     def review(self, task: Task) -> None:
-        """Update the guard's record of a task after one of its steps has run."""
+        """Update the record of a task that runs under a lease, after one of the task's steps has run."""
 
     def pass_cancellation(self, task: Task, cancel: Callable[[], bool]) -> bool:
         """Handle ``task.cancel()`` on a task passed to :func:`tap`. ``cancel`` does the real cancellation."""
@@ -83,7 +83,7 @@ class StepGuard(Protocol):
 
     @property
     def may_cancel(self) -> bool:
-        """Whether the guard may still have to cancel a task."""
+        """Whether enforcing the lease may still require cancelling a task."""
 
 
 guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.guards", default=())
@@ -93,7 +93,7 @@ timers: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.timers", default=(
 
 
 def drop_guard(guard: StepGuard) -> None:
-    """Remove a guard from the current task's context variables."""
+    """Stop applying a lease's checks (``guard``) to the current task, by updating its context variables."""
     # not by a token: locks may be released in any order, and a dropped coroutine ends in any context
     found = guards.get()
     guards.set(() if found == (guard,) else tuple(other for other in found if other is not guard))
@@ -120,7 +120,7 @@ def start_task(
 
 
 def intercept_steps(loop: asyncio.AbstractEventLoop, member: Services | None = None) -> _Gate:
-    """Patch an event loop so that guards see the steps of their tasks, at least until ``member`` closes.
+    """Patch an event loop so that leases are checked at each task step, at least until ``member`` closes.
 
     Raises:
         StateError: This interpreter or loop was found to run tasks differently, so no guard would work.
@@ -175,7 +175,7 @@ class _Gate:
             _review_soon(ref(self))
 
     def review(self) -> None:
-        """Restore the loop's methods, unless they are needed, or another library has wrapped them since."""
+        """Undo the patches of the event loop, unless leases need them or another library has wrapped them."""
         self._members = {member for member in self._members if not member.closed}
         self._is_retired, own = not self._members, vars(self._loop)
         if self._members or any(own.get(name) is not patch for name, patch in self._patches.items()):
@@ -203,7 +203,7 @@ class _Gate:
         return self._call_soon(callback, *args, context=context)
 
     def create_task(self, coro: Any, **options: Any) -> Task:
-        """Create a task, and register it with its guards if it may start eagerly, bypassing ``call_soon``."""
+        """Create a task. If it may start eagerly, bypassing ``call_soon``, register it for lease checks."""
         if self._loop.get_task_factory() is None and not options.get("eager_start"):
             return self._create_task(coro, **options)
         if (context := options.get("context")) is None:
@@ -293,7 +293,7 @@ class Step:
                 guard.review(task)
 
     def retry(self) -> None:
-        """Schedule a paused step again. All of its guards check it again."""
+        """Schedule a paused task step again. Its leases are checked again before it runs."""
         self.__self__.get_loop().call_soon(self._callback, *self._args, context=self.context)
 
 
@@ -312,7 +312,7 @@ class _Tap:
 
 
 def tap(task: Any, guard: StepGuard) -> None:
-    """Patch ``task.cancel`` so that each call passes through a guard, until :func:`untap`."""
+    """Patch ``task.cancel`` so that ``guard``, which enforces a lease, sees each call until :func:`untap`."""
     if not isinstance(found := task.cancel, _Tap):
         try:
             found = task.cancel = _Tap(task)
@@ -330,7 +330,7 @@ def untap(task: Any, guard: StepGuard) -> None:
 
 
 class _Probe:
-    """A dummy guard that counts steps, for the self-test of a patched event loop."""
+    """Counts the task steps that a patched event loop intercepts, to test that the patch works."""
 
     steps = 0
     allows_eager_start = True

@@ -17,7 +17,7 @@ SURVIVOR_INTERVAL = 10.0
 
 
 class TaskReporter:
-    """Reports the stray and stuck tasks of one work context, even when logging is not configured."""
+    """Reports tasks that outlive one context's exclusive work, even when logging is not configured."""
 
     def __init__(self, services: Services, block: str) -> None:
         self._services = services

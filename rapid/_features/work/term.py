@@ -130,7 +130,7 @@ class Term(Generic[Key]):
         return self.unfinished() or ([] if self._guard is None else self._guard.end_tasks())
 
     async def wait_until_finished(self) -> None:
-        """Wait until the item's work has stopped, and report any task that is still running as a stray."""
+        """Wait until the item's work has stopped, and report any background task that is still running."""
         await _wait_for_all(self.finish)
         if self._guard is not None:
             self._guard.close()

@@ -11,7 +11,7 @@ from rapid._features.work.steps import Step, Task
 
 
 class Owner(Protocol):
-    """The term of an item, or the body of a lock, whose tasks a guard stops when the lease expires."""
+    """The interface of exclusive work (an item's term or a lock's body) to the code enforcing its lease."""
 
     @property
     def duration(self) -> float:
@@ -23,7 +23,7 @@ class Owner(Protocol):
 
     @property
     def cancellation_timeout(self) -> float:
-        """The maximum time in seconds for which the owner waits for cancelled work."""
+        """The maximum time in seconds to wait for cancelled work to end."""
 
     def lapse(self) -> None:
         """Call :meth:`Guard.stop` and cancel the work's functions, because the lease is over."""
@@ -34,7 +34,7 @@ class Owner(Protocol):
         """Report a background task that was never cancelled, and still runs after the work has ended."""
 
     def report_survivor(self, task: Task, created_at: str, seconds: float) -> None:
-        """Report a cancelled task that is still running after the owner has waited ``seconds`` for it."""
+        """Report a task that is still running although it was cancelled and awaited for ``seconds``."""
 
     def report_late_task(self, task: Task, created_at: str) -> None:
         """Report a task that is cancelled because it was created after the work had ended."""

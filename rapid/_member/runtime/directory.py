@@ -336,7 +336,7 @@ class Registration(_Files):
 
 
 class Claim(_Files):
-    """A file with fields that a process publishes in the directory for as long as it runs."""
+    """A file in the seed directory, in which a process publishes JSON fields for as long as it runs."""
 
     def __init__(self, path: Path, cluster_name: str) -> None:
         super().__init__(path, cluster_name, ".claim")

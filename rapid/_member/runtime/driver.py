@@ -373,7 +373,7 @@ class Driver:
         return self._core is not None and self._core.witness_obstacle(clock()) is not None
 
     def _register(self, core: Node) -> None:
-        """Bring this member's entry in the directory up to date."""
+        """Write this member's current node ids to its file in the seed directory."""
         if self._registration is not None and self._has_begun:
             # with a state file, another process may go on under the same node id
             node_ids = () if self._options.durable else tuple(filter(None, (core.node_id, core.joining_id)))
@@ -485,7 +485,7 @@ class Driver:
         return Reuse(seconds, lambda address: self.transport.aliases.find_responder(address) in view)
 
     def _turn(self, step: Callable[[Node, float], None]) -> None:
-        """Pass one input to the node, then carry out all its outputs."""
+        """Pass one input to the protocol's state machine, then carry out its outputs, such as messages."""
         core = self._core
         if core is None or self._stopping.is_set():
             return

@@ -112,12 +112,12 @@ class Feed:
                 reader.put(change)
 
     def pause(self) -> None:
-        """Withhold changes from all readers with priority, including new ones, until :meth:`resume`."""
+        """Withhold membership changes from the readers that normally get them first, until :meth:`resume`."""
         with self.lock:
             self.paused = True
 
     def resume(self) -> None:
-        """Let readers with priority take changes again. Idempotent."""
+        """Undo :meth:`pause`: deliver membership changes again to the readers that get them first."""
         with self.lock:
             self.paused = False
             self.wake()
@@ -153,7 +153,10 @@ class Feed:
             resolve(self.ended, None)
 
     def close_priority(self) -> Future[None]:
-        """End the readers with priority, before the member leaves. The future is done when all are closed."""
+        """End the readers that get membership changes first, before the member leaves the cluster.
+
+        Returns a future that is done when all of those readers are closed.
+        """
         with self.lock:
             self.leaving = True
             if self._priority_closed is None:
@@ -215,7 +218,7 @@ class Feed:
             reader.wake()
 
     def wake_followers(self) -> None:
-        """Wake the readers without priority. Only they can be waiting for another reader."""
+        """Wake the readers of membership changes that lack priority: only they wait for other readers."""
         for reader in tuple(self._followers):
             reader.wake()
 

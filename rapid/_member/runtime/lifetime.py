@@ -244,7 +244,7 @@ class Lifetime:
                 sigterm.restore_default()
 
     def _create_run(self) -> MemberRun:
-        """Create the ``MemberRun``. The caller has already imported its module on the library's thread."""
+        """Create the object that runs the member. The library's thread has already imported its module."""
         if self._services.is_closing:
             raise StateError("the member was closed before it listened")
         from rapid._member.runtime.member_run import MemberRun
@@ -301,7 +301,7 @@ class Lifetime:
                     block.cancel_work()
 
     async def _end_singletons(self, within: float) -> None:
-        """End the singletons of this member before another member becomes the leader."""
+        """Wait up to ``within`` seconds for this member's singletons to end, before another takes over."""
         if not await _ends_within(self._feed.close_priority(), within):
             log.warning("a singleton has not ended in time; the member leaves all the same")
 

@@ -257,12 +257,12 @@ class MemberRun:
 
     @property
     def departure_timeout(self) -> float:
-        """Seconds that :meth:`depart` may take."""
+        """The maximum seconds that the member may take to leave and stop after SIGTERM."""
         return self._plan_departure().limit
 
     @property
     def usual_departure_timeout(self) -> float:
-        """Seconds that :meth:`depart` may take unless the others need this member's vote."""
+        """The seconds that the member may take to leave after SIGTERM, unless the others need its vote."""
         return self._plan_departure().timeout
 
     def depart(self) -> Future[None]:
@@ -433,7 +433,7 @@ class MemberRun:
             node.start_with(self.lease.with_marks(node.member.metadata))
 
     def _correct_marks(self) -> None:
-        """Announce the library's metadata entries again if the node's differ, as after a restart."""
+        """Publish this member's offers and other internal metadata again if outdated, as after a restart."""
         node = self._node
         if node is not None and not node.is_leaving and node.update_refusal() is None:
             metadata = (node.wanted or node.member).metadata

@@ -86,7 +86,10 @@ class _Watch:
             self._is_armed = True
 
     def disarm(self) -> None:
-        """Remove the handler in C. That restores its predecessor, so it must precede any other change."""
+        """Remove the C-level SIGTERM handler, which restores the previous handler.
+
+        Call this before setting any other SIGTERM handler, which the removal would otherwise overwrite.
+        """
         if self._is_armed:
             self._is_armed = False
             faulthandler.unregister(SIGTERM)
@@ -195,7 +198,10 @@ def _get_handler(number: int, /) -> object:
 
 
 def _set_handler(number: int, handler: object, /) -> object:
-    """Replace :func:`signal.signal`: ``SIG_DFL`` for SIGTERM installs the handlers while a member runs."""
+    """Replace :func:`signal.signal`, so that resetting SIGTERM keeps the library's handlers installed.
+
+    That applies only while a member runs.
+    """
     if number != SIGTERM or not is_main_thread():
         return _disguise(_set_actual(number, handler))
     with _lock:

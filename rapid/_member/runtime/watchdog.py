@@ -365,7 +365,10 @@ class Watchdog:
         self.feed.conditions.blocked = obstacle
 
     def _is_news(self, obstacle: str | None) -> bool:
-        """Return whether to log ``obstacle``: work has stopped or resumed, or a new cause was seen twice."""
+        """Return whether to log why exclusive work is blocked (``obstacle``), or that it no longer is.
+
+        That is so when the work has stopped or resumed, or when a new cause was seen twice.
+        """
         if obstacle is None or self.feed.conditions.blocked is None:
             return obstacle != self.feed.conditions.blocked
         return obstacle == self.feed.conditions.blocked != self._logged_obstacle

@@ -62,7 +62,7 @@ class Progress(NamedTuple):
         return max(self.tick, self.passed)
 
     def move_to(self, instant: int) -> Progress:
-        """Return a copy of the record whose next tick falls after ``instant``, with no tick claimed."""
+        """Return a copy of the record whose next tick falls after ``instant``, with no run in progress."""
         return self._replace(tick=instant, claim="", unfinished=False, passed=0)
 
     def close(self, *spans: Span) -> Progress:
@@ -111,7 +111,7 @@ class Missed(NamedTuple):
 
 
 def find_missed(record: Progress, ticks: Ticks | None, until: int, reason: str) -> list[Missed]:
-    """Return the ticks from the record's position up to an instant as missed, if there are any."""
+    """Return the ticks up to ``until`` that a schedule has yet to start, marked as missed for ``reason``."""
     if ticks is None or not (number := record.count_open(ticks, record.position, until)):
         return []
     return [Missed(number, record.find_open(ticks, record.position), reason)]

@@ -49,7 +49,7 @@ class Bundle:
 
     @property
     def changes_at(self) -> float:
-        """The next time at which :meth:`drop_outdated` may give another result."""
+        """The next time at which one of several CA certificates with one name becomes valid or expires."""
         copies = (one for named in self._by_name.values() if len(named) > 1 for one in named)
         return min((at for one in copies for at in (one.start, one.end) if at > self._now), default=inf)
 

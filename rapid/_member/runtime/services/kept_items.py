@@ -42,7 +42,7 @@ def serve_kept_items(
 
 
 async def ask_kept_items(calls: Calls, member: Member, kind: str, name: str, seconds: float) -> Kept | None:
-    """Return the lost items that a member's context has not released; None without a valid answer in time."""
+    """Ask a member which items have moved away but are still stopping there; None without a valid answer."""
     import json
 
     try:

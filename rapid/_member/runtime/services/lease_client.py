@@ -63,7 +63,7 @@ class Block(Work, Protocol):
         """The context's offer; None if the context takes no items, or needs no lease."""
 
     def kept(self) -> Kept:
-        """Return the items that this context has lost, but has not released yet."""
+        """Return the items that have moved to other members, but whose work is still stopping here."""
 
     def retire(self) -> Future[None]:
         """Hand off all items, because the member leaves."""
@@ -130,7 +130,7 @@ class LeaseClient:
 
     @property
     def is_wanted(self) -> bool:
-        """Whether any holder needs the lease."""
+        """Whether any context or other user needs the member's lease to be renewed."""
         return bool(self._holders)
 
     @property
@@ -206,7 +206,7 @@ class LeaseClient:
         self._member.guard_renewals()
 
     def release(self, holder: object, cluster_id: str, version: int) -> None:
-        """Confirm that the holder has stopped all items that it loses in this view."""
+        """Confirm that a context (``holder``) has stopped all items that this view moves away from it."""
         self._member.call(lambda: self._release(holder, (cluster_id, version)))
 
     @property
@@ -258,7 +258,7 @@ class LeaseClient:
             self._member.call(self._release_version)  # the node is still handling the input
 
     def on_renewed(self, event: LeaseRenewed) -> None:
-        """Record a renewal of the lease, and pass it to the registered holders."""
+        """Record a renewal of the member's lease, and pass it to the contexts that use the lease."""
         self._renewed = event
         self._extend()
         for work in self.work:

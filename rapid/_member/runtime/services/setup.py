@@ -58,7 +58,7 @@ class Setup:
         return Registration(self.directory, self.cluster_name)
 
     def claim_directory(self) -> Claim:
-        """Return a ``Claim``, with which this process can publish fields in :attr:`directory`. Close it."""
+        """Return an object that publishes JSON fields in the seed directory. The caller must close it."""
         from rapid._member.runtime.directory import Claim
 
         assert self.directory is not None, "the caller has looked"

@@ -204,7 +204,7 @@ class Calls:
 
     @property
     def outbound_streams(self) -> int:
-        """The number of links to peers."""
+        """The number of connections on which this member calls other members."""
         return len(self._links)
 
     async def accept(self, context: Any) -> None:
@@ -247,7 +247,7 @@ class Calls:
             link.notify(notice)
 
     def _find_link(self, to: Endpoint) -> RemoteLink | None:
-        """Return a link that has not ended, or None when there is no room for a new one."""
+        """Return a usable connection for calls to a member, or None if the connection limit is reached."""
         link, node_id = self._links.get(to), self._node_id()
         if link is not None and link.node_id != node_id:
             link.end("this member has rejoined with a new identity")
@@ -264,7 +264,7 @@ class Calls:
         return RemoteLink(self._transport, node_id, to, not_before)
 
     def _make_room(self) -> bool:
-        """Return whether one more link fits. At the limit, end the one that was idle for longest."""
+        """Return whether one more connection for calls fits. At the limit, close the longest idle one."""
         if len(self._links) < self._transport.capacity.calls:
             return True
         idle = [to for to, link in self._links.items() if not link.pending]

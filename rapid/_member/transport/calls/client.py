@@ -244,9 +244,9 @@ class RemoteLink(Link):
             self.end("the connection broke")
 
     async def _connect(self) -> Any:
-        """Return an open stream, or end the link and return None.
+        """Open and return a gRPC stream to the peer. If that fails, fail all calls and return None.
 
-        Requests wait for the greeting, so a peer that is gone or refuses the stream has received none.
+        Requests wait until the peer accepts the stream, so a peer that is gone or refuses has received none.
         """
         transport = self.transport
         timeout = max(CONNECT_TIMEOUT, transport.settings.probe_interval)
