@@ -140,7 +140,7 @@ class LeaveProcedure:
                 context.probe(voter)
 
     def on_heard(self, version: int, peer: Endpoint | None = None) -> bool:
-        """Record that a peer has this version; return whether the leave is now known well enough to close."""
+        """Record a peer's version; return whether enough peers know of this member's removal to close."""
         if self._agreed_at is None or version < self._agreed_at:
             return False
         if version == self._agreed_at and self._successor is not None and peer not in self._successor:

@@ -171,7 +171,7 @@ class Membership:
     # -- the epoch
 
     def settle(self, now: float) -> Cut | None:
-        """Run the epoch's pending actions, and return the cut that it has decided, if any."""
+        """Run the epoch's due timers, report quorum changes, and return the decided cut, if any."""
         epoch = self.epoch
         wakes = epoch.due <= now and epoch.decided is None
         for joiner in epoch.wake(now) if wakes else ():
@@ -219,7 +219,10 @@ class Membership:
                 self._context.outbox.send(endpoint, whole)
 
     def follow(self, steps: Sequence[Step], now: float) -> None:
-        """Carry out the monitor's steps: probe, check health, pass misses to the pre-vote, and alert."""
+        """Carry out the actions that the failure monitor requests for this member's subjects.
+
+        An action sends a probe, starts a health check, records a missed probe, or reports a failure.
+        """
         for step in steps:
             edge = step.edge
             if isinstance(step, ProbeSubject):

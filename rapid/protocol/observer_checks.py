@@ -11,7 +11,7 @@ PEERS = 256
 
 
 class ObserverChecks:
-    """Compares the observers with this member, which has a health check if ``own`` is true."""
+    """Finds observers that differ from this member in having a health check. ``own``: this member has one."""
 
     def __init__(self, me: Endpoint, *, own: bool) -> None:
         self._me, self._own = me, own

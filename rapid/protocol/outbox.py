@@ -38,7 +38,7 @@ class Outbox:
         self._outputs.append(output)
 
     def reject(self, reason: str, sender: Endpoint | None) -> None:
-        """Count a message without effect, and notify the log."""
+        """Count a peer's message as rejected for ``reason``, and emit a ``Rejected`` event for the log."""
         self.stats[f"rejected:{reason}"] += 1
         self.notify(Rejected(reason, sender))
 

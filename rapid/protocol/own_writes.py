@@ -7,7 +7,7 @@ from rapid.overlay.configuration import Configuration
 
 
 class OwnWrites:
-    """Keeps each write, with the value that it replaces, until the application withdraws it."""
+    """Keeps this member's pending writes of agreed values, each with the value that it expects to replace."""
 
     def __init__(self) -> None:
         self._expected: dict[Value, Value | None] = {}

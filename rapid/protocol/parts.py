@@ -69,7 +69,7 @@ class Parts:
 
     @property
     def due(self) -> float:
-        """The next time at which any part has something to do."""
+        """The next time at which a timer of any of the node's components is due."""
         if self.applier.due < inf:  # the timers of a decided epoch no longer run, and would stay due
             return self.applier.due
         # read for each input, so comparisons replace the slower min()

@@ -12,8 +12,9 @@ from rapid.protocol.messages import ObserveRequest
 
 
 class SeatReturn:
-    """Checks the links as any evicted process does, and then asks the other voters to report this one UP.
+    """Brings a durable voter that has only a seat back into the view.
 
+    It tests its links as any evicted process does, and then asks the other voters to report it as a joiner.
     Its future observers cannot do so: all members may have failed, while the seats are a quorum. ``due`` is
     the next time to :meth:`wake`.
     """
@@ -25,24 +26,24 @@ class SeatReturn:
 
     @property
     def member(self) -> Member:
-        """This process as it returns."""
+        """The member record with which this voter asks to return to the view."""
         return replace(self._context.identity.wanted or self._context.member, votes=True)
 
     @property
     def reason(self) -> str:
-        """Why the return takes long."""
+        """Why this voter is not back in the view yet."""
         waits = (
             "no majority of the voters has agreed on its return" if self.check is None else self.check.reason
         )
         return f"this voter has kept its seat, but {waits}"
 
     def on_installed(self, now: float) -> None:
-        """Ask again at once in the next configuration."""
+        """Make the request for readmission due now, in a new configuration, if the link test is over."""
         if self.check is None:
             self.due = now
 
     def wake(self, view: Configuration, now: float) -> bool:
-        """Continue the check, or ask the other voters; return whether they were asked."""
+        """Test this voter's links, then ask the other voters to readmit it; return whether it asked."""
         context = self._context
         if self.check is not None and view.voter_count > 1 and not self.check.wake(now):
             self.due = self.check.due

@@ -120,7 +120,7 @@ class Departing:
 
 
 class Closed:
-    """The process has left, was evicted for good, or could not join. It only answers questions."""
+    """The state of a process that has left, was evicted for good, or could not join. It only replies."""
 
     due = inf
     epoch = attempt = leave = timer = move = forcing = None

@@ -202,7 +202,7 @@ def enter(
 
 
 def settle(parts: Parts, now: float) -> None:
-    """Run the epoch's pending actions, and install each cut that it has decided."""
+    """Run the epoch's due timers, and install each cut that the voters have decided."""
     state, context = parts.state, parts.context
     if not isinstance(state, Membership):
         parts.applier.cancel()
@@ -296,7 +296,7 @@ def begin_epoch(
     *,
     joined: bool = False,
 ) -> None:
-    """Switch all parts of this member to its new epoch."""
+    """Switch the node's components, such as its failure monitor and lease, to the new epoch."""
     context, epoch, view = parts.context, state.epoch, state.configuration
     context.gossip, context.detector = epoch.gossip, epoch.detector
     parts.replacement.on_installed(view)
@@ -496,7 +496,7 @@ def give_up(parts: Parts, reason: str, now: float) -> None:
 
 
 def stop(parts: Parts, now: float) -> None:
-    """Stop all parts that need a membership. The state of the quorum stays until the next view."""
+    """Stop the lease, failure monitor, join handler and search for rivals, as membership has ended."""
     state, context = parts.state, parts.context
     context.gossip = context.detector = None
     context.lease.end()

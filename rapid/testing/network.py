@@ -28,7 +28,7 @@ POLL_INTERVAL = 0.01
 
 
 class Fabric(Protocol):
-    """The hosts of a network, in real or in virtual time."""
+    """The interface through which a test network manages its hosts, in real or in virtual time."""
 
     @property
     def hosts(self) -> Mapping[str, Any]: ...

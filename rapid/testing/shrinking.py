@@ -24,7 +24,7 @@ UNREPEATABLE = (
 
 @dataclass(frozen=True)
 class Attempt:
-    """The outcome of one run."""
+    """The outcome of one run of a test, while its failure is shrunk to the fewest faults."""
 
     error: BaseException | None
     digest: str

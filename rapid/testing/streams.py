@@ -20,7 +20,7 @@ BROKEN = grpc.StatusCode.UNAVAILABLE, "socket closed"
 
 
 class Frames(Protocol):
-    """One direction of a connection."""
+    """The interface for passing messages in one direction of an in-memory connection."""
 
     def send(self, item: object) -> None: ...
     def shut(self) -> None: ...

@@ -294,9 +294,10 @@ class VirtualNetwork(ConnectionFaults, Network):
         return Attempt(error, self.digest, [nemesis.struck for nemesis in self._nemeses], has_risked_quorum)
 
     def _record(self, level: int, event: str, fields: dict[str, Any]) -> bool:
-        """Record a log event, and return whether to log it: not during the search for fewer faults.
+        """Add a log event to the timeline, and return whether to pass it on to the logger.
 
-        In a strict run, a logged exception also fails the run.
+        Reruns that shrink a failed test to fewer faults are not logged. If the network was created with
+        ``strict=True``, an error event with an exception also fails the test.
         """
         if not (is_logged := super()._record(level, event, fields)) or not environment().is_virtual:
             return is_logged

@@ -15,9 +15,9 @@ Call = tuple[Callable[[Any], object], object]
 
 
 class Differences:
-    """Holds the callbacks of :meth:`rapid.Cluster.watch`, and the members already reported to them.
+    """Turns views into calls of the callbacks of :meth:`rapid.Cluster.watch`.
 
-    With ``plain``, async callbacks are refused.
+    It remembers the members already reported to them. With ``plain``, async callbacks are refused.
     """
 
     def __init__(

@@ -252,7 +252,7 @@ class QuorumCheck:
         return sample
 
     def update_verdict(self, now: float) -> None:
-        """Decide from the voters' answers whether the quorum is lost, if a review is due."""
+        """Decide from the voters' answers whether the quorum is lost, if that check is due."""
         if now < self._review_at:
             return
         expires = self._proposed_at + self._timeout
@@ -279,7 +279,7 @@ class QuorumCheck:
         self._reschedule()
 
     def _judge_sample(self, now: float) -> bool:
-        """Return whether the answers since the last review mean that the quorum is lost."""
+        """Return whether the voters' answers since the last check mean that the quorum is lost."""
         if self.state is State.CHECKING:
             is_lost = self._sync.silence and not self._was_leased
             self._sync.forget()

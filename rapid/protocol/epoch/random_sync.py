@@ -62,7 +62,7 @@ class RandomSync:
         return [voter for voter in self._configuration.voters if voter != self._me]
 
     def begin(self, now: float) -> None:
-        """Start to draw voters. Idempotent."""
+        """Start to pick random voters to exchange gossip with, periodically. Idempotent."""
         self.due = min(self.due, now + self._interval)
 
     def restart(self, now: float) -> None:

@@ -16,7 +16,7 @@ class Timed(Protocol):
 
 
 class Timer:
-    """A single deadline."""
+    """A single deadline, ``due``, which its owner polls with :meth:`fires`."""
 
     __slots__ = ("due",)
 

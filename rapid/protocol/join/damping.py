@@ -67,7 +67,7 @@ class Damping:
         self._paused_at = now
 
     def follow_network(self, now: float) -> None:
-        """Record the time if most of this member's links are noisy, or an outage has just ended."""
+        """Record ``now`` as a time of network trouble if most links are noisy, or an outage just ended."""
         links = self._context.delays.links
         if links.is_degraded(now) or links.may_be_stalled(self._context.me, now):
             self._troubled_at = now

@@ -91,7 +91,7 @@ class Founding:
     def create_request(
         self, node_id: NodeId, attempt: int, now: float, *, to_seed: bool, cluster_id: ClusterId | None = None
     ) -> JoinRequest:
-        """Create a request for a cluster, which also asks for a vote if this process is the candidate."""
+        """Create a join request, which also asks for a vote if this process is the candidate for founder."""
         me, settings = self._context.me, self._context.settings
         request = JoinRequest(me, node_id, PROTOCOL_VERSION, settings.k, settings.h, settings.l, cluster_id)
         request.attempt, request.to_seed, request.candidate = attempt, to_seed, self.is_candidate(now)

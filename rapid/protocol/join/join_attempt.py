@@ -130,7 +130,7 @@ class JoinAttempt:
         return True
 
     def wake(self, now: float) -> Outcome | None:
-        """Take the next step of the present phase, or give up."""
+        """Send the join requests that are due, or give up. Return the outcome if the attempt is over."""
         if now < self.due:
             return None
         phase = self._phase_at(now)
@@ -172,7 +172,7 @@ class JoinAttempt:
 
     @property
     def version(self) -> int:
-        """The version whose observers were asked last, or 0."""
+        """The version of the view that this process last asked observers to admit it to, or 0."""
         return 0 if self._target is None else self._target.version
 
     @property
@@ -214,9 +214,10 @@ class JoinAttempt:
             self._ask_next_now(now)
 
     def on_watched(self, probe: Probe, now: float) -> None:
-        """Handle a probe that names this joiner's node id: trust its sender, a sponsor or an observer.
+        """Handle a probe of this joiner by a sponsor or an observer, and accept that peer's messages.
 
-        A numbered probe from a later version shows that this process is a member there.
+        A probe with a sequence number, from a later view than the one that this process asked to join, shows
+        that it was admitted.
         """
         if probe.target != self.member.node_id or self._target is None:
             return
@@ -227,7 +228,7 @@ class JoinAttempt:
             self.on_admitted(Admitted(probe.sender, cluster_id, probe.version), now)
 
     def serves(self, request: JoinRequest) -> bool:
-        """Return whether this seed, which is still joining, may keep that joiner waiting in its crowd."""
+        """Return whether this seed, itself still joining, may tell the request's sender to wait for it."""
         is_follower = request.sender not in self._contacts.seeds and not request.candidate
         is_electing = self.founding.is_electing and self.contact is None
         return is_follower and self.is_seed and not is_electing and not self.has_given_up
@@ -305,7 +306,7 @@ class JoinAttempt:
     # -- helpers
 
     def _phase_at(self, now: float) -> Phase:
-        """Return the present phase. An input may arrive after a timeout and before its :meth:`wake`."""
+        """Return the attempt's phase at ``now``, allowing for a timeout that :meth:`wake` has not seen."""
         if isinstance(self._phase, Waiting | Observed) and now >= self._phase.until:
             self._phase = self._asking
         return self._phase
@@ -353,7 +354,7 @@ class JoinAttempt:
             self._enter(Waiting(now + self._timeouts.wait_in_crowd(0.0, reply.crowd)), now)
 
     def _on_observers_refused(self, reply: JoinReply, now: float) -> None:
-        """Shorten the wait for admission: the other observers may be too few, so all are asked again."""
+        """Record that some observers refuse this joiner, and retry sooner, since the rest may be too few."""
         self._contacts.on_refused(reply.observers, reply.detail)
         pause = self._settings.join_attempt_timeout * (0.5 + self._rng.random())
         if isinstance(phase := self._phase_at(now), Observed):
@@ -364,15 +365,16 @@ class JoinAttempt:
     def _is_behind(self, reply: JoinReply) -> bool:
         """Return whether a reply comes from a member with an older view than the one already asked to join.
 
-        That version admits nobody. Following it would also cost the node id that the later one may admit.
+        An outdated view admits nobody. Asking to join it would also replace this process's node id, which the
+        newer view may be about to admit.
         """
         is_other = reply.sender != self.contact and reply.cluster_id == self.cluster_id
         return is_other and reply.version < self.version
 
     def _postpones(self, asked: Asked | None, cluster_id: ClusterId) -> bool:
-        """Defer a member of another cluster to the end of the round, and return whether it was deferred.
+        """Move a seed to the end of this round of join requests if its cluster is not this process's last.
 
-        Other peers may belong to the cluster that evicted this process, which is preferred.
+        Return whether the seed was moved. An evicted process first tries to rejoin its former cluster.
         """
         is_other = self._contacts.is_other_cluster(cluster_id)
         return asked is not None and is_other and self._asking.round.postpone(asked.seed)
@@ -406,7 +408,7 @@ class JoinAttempt:
         return None
 
     def _ask_observers(self, reply: JoinReply, cluster_id: ClusterId, now: float) -> None:
-        """Ask the observers of this version, unless they were asked already."""
+        """Ask the observers named in a seed's reply to admit this process, once per version of the view."""
         restarted = Restarted(self.member.endpoint, self.member.node_id)
         for observer in dict.fromkeys(reply.old_observers):
             self._outbox.send(observer, restarted)

@@ -11,7 +11,7 @@ PEERS_LIMIT = 1024
 
 
 class JoinRound:
-    """The peers that are still to be asked; each is asked once, unless it is postponed."""
+    """The peers that a joiner has yet to ask for admission in one round; each once, unless postponed."""
 
     def __init__(self, me: Endpoint, peers: Iterable[Endpoint]) -> None:
         self._waiting = list(dict.fromkeys(peers))

@@ -28,7 +28,7 @@ ATTEMPT_LIMIT = (1 << 32) - 1
 
 
 class Asked(NamedTuple):
-    """A seed that was asked, and the deadline for its answer."""
+    """A seed that was sent a join request, and the deadline for its answer."""
 
     seed: Endpoint
     until: float
@@ -76,7 +76,7 @@ class Asking:
         return [self.pending.pop(attempt).seed for attempt in expired]
 
     def back_off(self) -> float:
-        """End the round, and return the mean pause before the next one, in seconds."""
+        """End this round of join requests, and return the mean pause before the next, in seconds."""
         self.refusals.clear()
         pause, self._pause = self._pause, min(2 * self._pause, self._settings.join_attempt_timeout)
         return pause
@@ -86,13 +86,13 @@ class Asking:
 
 
 class Waiting(NamedTuple):
-    """The joiner stays with a seed that is joining itself, instead of adding to the load of the others."""
+    """The phase in which a joiner waits for a seed that is still joining, and spares the other seeds."""
 
     until: float
 
 
 class Observed(NamedTuple):
-    """The joiner has asked its observers, and waits for its admission."""
+    """The phase in which a joiner has asked its observers to report it, and waits for its admission."""
 
     until: float
 

@@ -58,7 +58,7 @@ class Probation:
 
     @property
     def reason(self) -> str:
-        """Why this process stays out."""
+        """Why this evicted process may not rejoin yet."""
         return (
             f"it was evicted {self.evictions} times in a row, so its links must work for another "
             f"{ceil(self.remaining)} s without interruption"
@@ -71,9 +71,9 @@ class Probation:
         return self._context.identity.preferred.votes and present < SEATED_VOTERS
 
     def begin(self, now: float) -> None:
-        """Start or resume the probes after a successful rejoin check.
+        """Start or resume the probes that test this evicted process's links before it may rejoin.
 
-        After an interruption, the period starts only with the next successful round.
+        After an interruption, the period for which the links must work starts with the next answered probes.
         """
         self.due = now
         if not self.obstacle:
@@ -98,7 +98,7 @@ class Probation:
                 context.outbox.send(ack.sender, request)
 
     def on_view(self, view: Configuration) -> bool:
-        """Probe this process's future observers in a newer view of its cluster. Return whether it is one."""
+        """Return whether ``view`` is a newer one of this cluster; if so, probe the future observers in it."""
         if is_newer := view.cluster_id == self.view.cluster_id and view.version > self.view.version:
             self._follow(view)
         return is_newer

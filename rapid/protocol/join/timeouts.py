@@ -67,7 +67,7 @@ class Timeouts:
         return min(wanted, longest_wait(settings), settings.join_timeout / 2) if crowd else usual
 
     def is_progress(self, version: int, crowd: int) -> bool:
-        """Return whether a seed's crowd has grown, or has had another view, since the last reply."""
+        """Return whether a seed reports a crowd of joiners, with a later view or more joiners than before."""
         if not crowd or (version, crowd) <= self._progress:
             return False
         self._progress = version, crowd

@@ -27,7 +27,7 @@ class Durations:
         """When the last lease of duration ``longest`` has expired; infinite while a member announces it."""
 
     def follow(self, configuration: Configuration, now: float) -> None:
-        """Update the durations for the next configuration."""
+        """Recompute the shortest and the longest lease duration from a new configuration's offers."""
         announced = set[float]().union(*configuration.summarise_metadata(_find_leases))
         applies = announced and configuration.level >= LEVEL_OFFERS
         self.held = min(announced) if applies else self._own

@@ -220,7 +220,7 @@ class LeaseKeeper:
         return [(endpoint, query) for endpoint in endpoints]
 
     def _on_installed(self, endpoint: Endpoint) -> Sends:
-        """Record that a member has this version. Once all do, notify those still stopping old work."""
+        """Record that a member has installed the view. Once all have, tell those still ending lost work."""
         if endpoint not in self._not_installed:
             return []
         self._not_installed.remove(endpoint)

@@ -42,7 +42,7 @@ class Leasing:
 
     @property
     def needs_new_view(self) -> bool:
-        """Whether this view came from the state file, so that an earlier process may have used its token."""
+        """Whether the view is from the state file, so an earlier process may have used its fencing token."""
         return self._context.restored_in is self._epoch.configuration
 
     def _may_lease(self, now: float) -> bool:

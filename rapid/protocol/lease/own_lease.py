@@ -248,7 +248,7 @@ class OwnLease:
         return self._keepers
 
     def number(self, now: float) -> int:
-        """Register a new request and return its number."""
+        """Return the number for a new lease request, record its send time, and schedule its retry."""
         self._unanswered += 1
         number = self._numbers = 1 + (
             self._rng.getrandbits(NUMBER_BITS) if self._numbers is None else self._numbers

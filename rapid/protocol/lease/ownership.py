@@ -25,7 +25,7 @@ know its next owner."""
 
 @dataclass(eq=False, slots=True)
 class _Claim:
-    """A group of items that every version from ``since`` on has assigned to this member."""
+    """Items that this member has owned in every view since version ``since``, and what delays their start."""
 
     since: int
     waited: float
@@ -145,14 +145,14 @@ class Ownership(Generic[Item]):
         return item in self._claims
 
     def free(self, now: float) -> list[Item]:
-        """Return the items that this member may begin or continue now."""
+        """Return the items on which this member may begin or continue to work now."""
         if now >= self.until:
             return []
         cleared = {claim for claim in self._distinct_claims() if now >= self._cleared_at(claim)}
         return [item for item, claim in self._claims.items() if claim in cleared]
 
     def due(self, now: float) -> float:
-        """Return when :meth:`free` next changes without another view or lease."""
+        """Return when the set of items that this member may work on next changes by time alone."""
         waits = map(self._cleared_at, self._distinct_claims())
         return min((at for at in (self.until, *waits) if at > now), default=inf)
 
@@ -167,7 +167,10 @@ class Ownership(Generic[Item]):
         return awaited
 
     def holds_only(self, holder: Hashable, cluster_id: object, version: int, items: Collection[Item]) -> None:
-        """Stop waiting for an old owner, except for the ``items`` that it still drains in ``version``."""
+        """Stop waiting for the old owner ``holder`` before starting items, except for ``items``.
+
+        Those are the items on which it is still finishing its work in the view ``version``.
+        """
         released: dict[_Claim, _Claim] = {}
         for claim in self._distinct_claims():
             if holder in claim.holders and self._covers(claim, cluster_id, version):

@@ -22,7 +22,7 @@ An overloaded observer probes less often, and so finds nobody starved."""
 
 
 class Starvation:
-    """An observer's verdicts on the subjects that have no lease."""
+    """Lets an observer find a subject that gets no lease although other members do."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

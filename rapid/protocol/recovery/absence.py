@@ -44,7 +44,7 @@ class Absence:
         self.reset()
 
     def reset(self) -> None:
-        """Forget everything, because this process enters a cluster or leaves one."""
+        """Clear all waits and checks for rivals, because this process enters a cluster or leaves one."""
         self._withdraw_era()
         self.due: float = inf
         self._waits_until = -inf
@@ -68,7 +68,7 @@ class Absence:
         return not self.awaits_era and (witness is None or witness.is_listed(now))
 
     def may_grant(self, now: float) -> bool:
-        """Return whether this voter may grant leases: it is not absent, and no check for rivals is open."""
+        """Return whether this voter may grant leases, which it withholds while a rival may be working."""
         is_absent = self._began is not None or self._context.embargo.is_outranked
         is_waiting = now < max(self._waits_until, self._looks_until)
         return not (is_absent or is_waiting or self.awaits_era or self.due < inf)
@@ -100,7 +100,7 @@ class Absence:
         self._waits_until = -inf
 
     def follow(self, view: Configuration, now: float) -> bool:
-        """Begin or end an absence as the quorum changes; return whether a new era must be gossiped."""
+        """Track the loss and return of the quorum; return whether a new era must be gossiped."""
         if self._context.quorum_lost:
             self._begin(now)
         elif self._began is not None:
@@ -111,7 +111,10 @@ class Absence:
         return is_new
 
     def on_rival(self, now: float) -> bool:
-        """Record a rival that may have had leases; return whether it is the first just after an absence."""
+        """Record a rival that may have had leases, and return whether that begins a new era.
+
+        Only the first rival found soon after this member was out of touch, such as suspended, begins one.
+        """
         self._rival_heard_at = now
         if now >= self._watches_until:
             return False
@@ -120,13 +123,17 @@ class Absence:
         return True
 
     def on_ack(self, ack: ProbeAck, view: Configuration) -> None:
-        """Handle the founding seed's answer after an absence: begin a new era if the seed has changed."""
+        """Begin a new era if the founding seed's probe answer shows a new process or another cluster."""
         if self.due < inf and ack.sequence == self._number:
             is_same = self._founder is not None and self._founder.node_id == ack.node_id
             self._conclude(is_new_era=not (is_same and ack.cluster_id == view.cluster_id))
 
     def wake(self, now: float) -> None:
-        """End the embargo if it is over, and repeat the question to the founder."""
+        """End an expired embargo, and probe the seed that founds clusters again if its answer is overdue.
+
+        The answer shows whether that seed may have run another cluster while this member was out of touch.
+        After too many unanswered probes, assume so and begin a new era.
+        """
         context, view = self._context, self._context.configuration
         was_outranked = context.embargo.is_outranked
         context.embargo.wake(now)

@@ -68,7 +68,7 @@ class Embargo:
         return self.recent and self._serial == FOUNDING and self.due < inf
 
     def end_gathering(self) -> None:
-        """Stop waiting for seeds."""
+        """Stop withholding a new cluster's leases until more seeds have joined."""
         self.awaited_seeds, self.recent = 0, self.recent and self.due < inf
 
     def lift(self) -> None:

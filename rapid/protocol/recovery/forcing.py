@@ -57,14 +57,17 @@ class Forcing:
         self._began = self.due = now
 
     def on_heard(self, message: Probe | ProbeAck) -> None:
-        """Record a peer's answer to the roll call, or that an evicted process's peer is in a cluster."""
+        """Record a peer's answer before a new cluster is forced.
+
+        A member notes that the peer still runs. An evicted process notes if the peer is in a cluster.
+        """
         if self.peers is None and isinstance(message, ProbeAck):
             self.roll.record(message)
         elif self.peers is not None and message.size:
             self._member_elsewhere = message
 
     def on_installed(self, configuration: Configuration, now: float) -> bool:
-        """Start over in the cluster's next configuration; return False after rejecting the request."""
+        """Probe the members of a new configuration; return False if forcing a cluster is now rejected."""
         self._repeats += 1
         if self.follow_up or self._repeats > REPEATS:
             self.reject(
@@ -75,7 +78,7 @@ class Forcing:
         return True
 
     def wake(self, now: float) -> bool:
-        """Probe the silent processes; return whether the roll call is over."""
+        """Probe the peers that have not answered yet; return whether the wait for answers is over."""
         context, roll = self._context, self.roll
         everyone = (*roll.configuration.members, *roll.configuration.seats)
         silent = [process for process in everyone if process.endpoint not in roll.present]

@@ -57,7 +57,7 @@ class Gathering:
             embargo.end_gathering()
 
     def on_member_heard(self, theirs: Probe | ProbeAck) -> None:
-        """Stop waiting for seeds if this other member has stopped, since it may know further seeds."""
+        """Stop waiting for more seeds to join this new cluster if a fellow member no longer waits."""
         waits = theirs.embargo is not None and theirs.embargo.awaited_seeds
         if theirs.size and not (waits or theirs.quorum_lost or self._members):
             self._context.embargo.end_gathering()

@@ -14,7 +14,7 @@ RELATIVES_LIMIT = 64
 
 
 class Lineage:
-    """The predecessors of this member's cluster, and how other clusters of the same origin relate to it."""
+    """Records which clusters this member's cluster has replaced by force, and which have replaced it."""
 
     def __init__(self) -> None:
         self.ids: tuple[ClusterId, ...] = ()

@@ -10,7 +10,7 @@ from rapid.protocol.options import NodeOptions
 
 
 class ClusterSummary(NamedTuple):
-    """A cluster as one of its members describes it in probes."""
+    """The facts by which clusters are ranked against each other, as a member sends them in probes."""
 
     cluster_id: ClusterId
     size: int

@@ -11,7 +11,7 @@ from rapid.protocol.messages import ProbeAck
 
 
 class RollCall:
-    """Sorts the processes of a configuration by their latest answers.
+    """Tracks which processes of a configuration still run, from their latest probe answers.
 
     A process is ``present`` in this configuration, ``ahead`` at a later version, or ``replaced`` when another
     process answers at its address or its end is proven otherwise. All others are silent: they may live
@@ -26,7 +26,7 @@ class RollCall:
         """Only voters are recorded here."""
 
     def record(self, ack: ProbeAck) -> None:
-        """Record whether a process of the configuration is present or ahead."""
+        """Record from a probe answer whether its sender runs in this configuration or in a later one."""
         view, peer = self.configuration, ack.sender
         known = view.participant(peer)
         if known is None or known.node_id != ack.node_id:
@@ -59,11 +59,11 @@ class RollCall:
 
     @property
     def has_quorum(self) -> bool:
-        """Whether a majority of the voters is present or ahead."""
+        """Whether a majority of the voters has answered from this configuration or a later one."""
         return self.answering_voters >= classic_quorum(self.configuration.voter_count)
 
     @property
     def has_ended(self) -> bool:
-        """Whether so many voters are replaced that the rest can never agree again."""
+        """Whether so many voters have provably ended that the rest can never agree again."""
         voters = self.configuration.voter_count
         return len(self.replaced) > voters - classic_quorum(voters)

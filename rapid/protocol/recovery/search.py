@@ -25,7 +25,7 @@ STRAGGLER_TIME = 86400.0
 
 
 class Search:
-    """Looks the seeds up, and probes those outside the view. ``due`` is the next time to :meth:`wake`.
+    """Searches for rival clusters at the seeds outside the view. ``due`` is the next time to :meth:`wake`.
 
     While a seed is missing or any member offers exclusive work, a scout looks the seeds up within two probe
     intervals, on which :func:`embargo_time` relies. An *idle* cluster searches slowly, and so must look once
@@ -92,7 +92,7 @@ class Search:
         self._stragglers_until, self._straggler_at = now + STRAGGLER_TIME, now + self._slow_pause()
 
     def _probe(self, seeds: list[Endpoint]) -> None:
-        """Probe these addresses, or a few of them. The first is always among them: it founds clusters."""
+        """Probe these seeds, or a sample that includes the first one, since that seed founds clusters."""
         context = self._context
         if len(seeds) > PROBED_AT_ONCE:
             seeds = [seeds[0], *context.rng.sample(seeds[1:], PROBED_AT_ONCE - 1)]

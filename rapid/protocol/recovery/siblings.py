@@ -39,7 +39,7 @@ class Sibling(NamedTuple):
 
 
 class SiblingSearch(NamedTuple):
-    """The siblings that the platform has shown to a search that began ``at`` this time."""
+    """The result of a search, begun ``at`` this time, for pods of this service that the witness omits."""
 
     at: float
     found: Sequence[Sibling]
@@ -83,11 +83,14 @@ class Siblings:
             )
 
     def forget_answers(self) -> None:
-        """Discard the siblings' answers, so that all must answer again after the next :meth:`on_search`."""
+        """Discard the answers of the pods that the witness omits, so that each must answer a new probe."""
         self._records.clear()
 
     def ask(self, now: float) -> None:
-        """Probe the siblings. A rival stays one until it answers otherwise, refuses, or is not found."""
+        """Probe the pods that the witness omits, but that may run the same service.
+
+        A pod in a rival cluster counts as such until it answers otherwise, refuses, or is no longer found.
+        """
         self._rivals = {address: until for address, until in self._rivals.items() if now < until}
         for address, record in self._records.items():
             if record.is_rival:
@@ -96,7 +99,7 @@ class Siblings:
             self._context.probe_without_position(address, record.number)
 
     def on_ack(self, ack: ProbeAck, now: float) -> bool:
-        """Return whether this answers a probe of a sibling, and handle it if so."""
+        """Handle a probe answer if it is from a pod that the witness omits, and return whether it is."""
         if (address := self._asked.get(ack.sequence)) is None:
             return False
         if (record := self._records.get(address)) is not None and record.number == ack.sequence:
@@ -127,7 +130,7 @@ class Siblings:
         return found + [one.address for one in silent if one.has_same_owner and one.is_older]
 
     def is_searched(self, now: float) -> bool:
-        """Return whether the last search is recent, and each sibling has answered or has had the time to."""
+        """Return whether the pods that the witness omits were looked up lately, and had time to answer."""
         # a competitor may begin to work just after its answer, unless it has heard this member by then
         unsure = (one for one in self._records.values() if one.is_rival is None or one.is_competing)
         return now < self._valid_until and all(self._has_had_time(one, now) for one in unsure)

@@ -120,7 +120,7 @@ class Witness:
 
     @property
     def has_ended(self) -> bool:
-        """Whether the last round has shown that this process' cluster can never agree again."""
+        """Whether the last probes of the replicas showed that this cluster can never agree again."""
         return self._ended is not None and self._ended is self._context.configuration
 
     def obstacle(self, now: float) -> str | None:
@@ -176,7 +176,10 @@ class Witness:
     def on_list(
         self, addresses: Sequence[Endpoint], asked_at: float, now: float, details: Details = NO_DETAILS
     ) -> None:
-        """Handle the witness's list: update the clearance, check for the cluster's end, and probe again."""
+        """Handle a new list of replicas from the witness.
+
+        Update whether this member may grant leases and whether its cluster has ended, and probe the replicas.
+        """
         context = self._context
         listing = self._listing
         was_listed, was_informed, before = bool(listing.addresses), listing.is_informed, set(listing.recent)
@@ -287,7 +290,7 @@ class Witness:
         return context.rng.sample(others, ASKED_FOR_CLEARANCE)
 
     def _find_outsiders(self, now: float) -> list[Endpoint]:
-        """Return some listed addresses that are not in the view, and have shown no life for a whole wait."""
+        """Return some replicas that the witness lists outside the view, unheard for its ``wait`` seconds."""
         view, horizon = self._context.configuration, now - self._listing.wait
         others = (one for one in self._listing.addresses if view is not None and one not in view)
         return [one for one in others if self._accounted_at.get(one, -inf) < horizon][:ASKED_FOR_CLEARANCE]
@@ -316,7 +319,7 @@ class Witness:
         return now <= asked_at + tolerated_delay(self._context.settings)
 
     def _is_complete(self, now: float) -> bool:
-        """Return whether this round has accounted for every process that may hold a lease."""
+        """Return whether the current probes of replicas account for every process that may hold a lease."""
         return self._listing.is_informed and self.is_listed(now) and not self._find_unaccounted(now)
 
     def _find_unaccounted(self, now: float) -> list[Endpoint]:
@@ -350,7 +353,7 @@ class Witness:
         return is_silent and voter.endpoint not in self._listing.recent
 
     def _report_recovery(self, before: Configuration) -> None:
-        """Notify the application if this process has left a cluster because its voters were unlisted."""
+        """Notify the application if its last cluster was replaced because the witness omitted voters."""
         context = self._context
         listed = frozenset(self._listing.addresses) - self._crashed.intersection(self._closed_since)
         gone = tuple(voter for voter in before.voters if voter not in listed)

@@ -202,7 +202,7 @@ class Invariants:
         self._latest[process] = configuration
 
     def _check_order(self, process: Process, before: InstalledView | None, event: Installed) -> None:
-        """Check I2 and I10: a view follows the previous one, unless a gap or a new cluster is justified."""
+        """Check that a view follows the previous one, barring a justified gap or new cluster (I2, I10)."""
         version, cluster_id = event.configuration.version, event.configuration.cluster_id
         if before is None:
             return

@@ -37,7 +37,7 @@ class Trace:
         self._hash = 0
 
     def mix(self, *numbers: float) -> None:
-        """Add numbers to the hash. Unlike strings, numbers hash the same in every process."""
+        """Add numbers to the hash of the run's events. Unlike strings, they hash alike in every process."""
         self._hash = hash((self._hash, numbers))
 
     def add(self, what: str, subject: object, peer: object = None, message: object = None) -> None:

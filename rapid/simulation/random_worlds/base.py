@@ -22,7 +22,7 @@ RECOVERY_TIMEOUT = 240.0
 
 
 class RandomWorld(ABC):
-    """The world of one seed, from which all random choices are drawn.
+    """A simulated test scenario whose random choices are all drawn from one random seed.
 
     A subclass creates ``world`` in :meth:`prepare` and runs it in :meth:`course`. ``faults`` counts the
     faults by name.

@@ -144,7 +144,7 @@ class Application:
         return now
 
     def _act(self) -> None:
-        """Release the lost items, and start the free ones."""
+        """Tell the node once the work on lost items has ended, and start the items that may start now."""
         now, view = self._expire(), self._view
         has_ended = all(end == inf for end in self._hands.values())
         if view is not None and view is not self._released and has_ended:

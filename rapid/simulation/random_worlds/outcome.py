@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 @dataclass
 class Outcome:
-    """The result of one seed. ``problem`` is None when no invariant was violated."""
+    """The result of one random seed's simulation. ``problem`` is None when no invariant was violated."""
 
     seed: int
     hash: str

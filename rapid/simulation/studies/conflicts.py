@@ -58,7 +58,7 @@ class Part(NamedTuple):
 
 
 class Heard(NamedTuple):
-    """An alert as one member receives it, with the counts that tell whether a proposal is possible now."""
+    """An alert as one member receives it, with the number of rings on which its subject is reported."""
 
     alert: Alert
     reported: int
@@ -192,7 +192,10 @@ class Scene:
         }
 
     def heard(self, alerts: list[Alert]) -> list[Heard]:
-        """Annotate alerts, in the given order, with their subjects' reported and inferable ring counts."""
+        """Pair each alert with the number of rings on which its subject has been reported so far.
+
+        Each also gets the number of rings whose reports can be inferred, because their observers have failed.
+        """
         counts: dict[Endpoint, int] = dict.fromkeys(self._observers, 0)
         found = []
         for alert in alerts:

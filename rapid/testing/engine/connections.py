@@ -66,7 +66,7 @@ class Pipe:
         self._writer: asyncio.Future[None] | None = None
 
     def send(self, item: object, after: float = 0.0) -> None:
-        """Put an item on the wire, regardless of the window."""
+        """Queue an item for delivery to the other end, ignoring the flow-control limit."""
         if not self.is_shut:
             self._flying.append(item)
             self._schedule_arrival(after)
@@ -80,7 +80,7 @@ class Pipe:
         _wake(self._writer)
 
     async def write(self, frame: bytes) -> None:
-        """Send a frame once the window has room, and return when the link has taken it."""
+        """Send a frame once flow control allows it, and return when the link has taken it."""
         while not self.is_shut and (wait := self._time_to_room(len(frame))):
             loop = asyncio.get_running_loop()
             self._writer = room = loop.create_future()

@@ -119,7 +119,10 @@ class Scheduler:
             self._watched.append(weakref.ref(task))  # a task that is freed reports itself
 
     def collect(self) -> None:
-        """Collect young garbage, and watch surviving tasks and gathers that bypassed ``create_task``."""
+        """Collect garbage, and track recent tasks and ``gather`` futures for unretrieved exceptions.
+
+        This finds those that were not made by ``create_task``.
+        """
         # a gather takes the exception of its task, and a task may be constructed directly
         young = (*gc.get_objects(0), *gc.get_objects(1))
         strangers = [weakref.ref(one) for one in young if type(one) in _STRANGERS]

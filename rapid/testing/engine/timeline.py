@@ -18,7 +18,7 @@ SAME_EVENT = 1.0
 
 
 class Entry(NamedTuple):
-    """One line of the timeline."""
+    """One event in the timeline, the log of a test in virtual time."""
 
     time: float
     """The true time, in seconds since the run began."""
@@ -31,7 +31,7 @@ class Entry(NamedTuple):
 
 
 class Timeline:
-    """The entries of a run, and a hash of them and of all frames."""
+    """The log of faults and events of a test in virtual time, with a hash of them and of all sent frames."""
 
     def __init__(self) -> None:
         self.entries: list[Entry] = []
