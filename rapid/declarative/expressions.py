@@ -17,10 +17,11 @@ COMPARISONS = (exp.LTE, exp.GTE, exp.LT, exp.GT, exp.EQ, exp.NEQ)
 
 
 class Expressions:
-    """Translates the expressions of one statement.
+    """Translates the SQL expressions of one policy statement into the solver's variables and constraints.
 
     SQLite computes each subexpression that depends on one row only. These are collected in ``items``, which
-    the caller selects for each row. The first items tell whether the row exists; ``literal`` reads them.
+    the caller selects for each row. From the first items, ``literal`` derives the Boolean solver variable
+    that is true if the plan produces the row.
     """
 
     def __init__(self, space: Space, bound: Bound) -> None:
@@ -164,7 +165,10 @@ class Expressions:
     def _matches(
         self, keys: list[str], inner: Query, conditions: Sequence[exp.Expr]
     ) -> dict[tuple[object, ...], list[int]]:
-        """Return, for each row of the query, the literals of the matching rows of the subquery."""
+        """Return, for each row of the query, a Boolean solver variable for each matching subquery row.
+
+        A variable is true if the solver's choices produce that row of the subquery.
+        """
         presence, literal = self._space.presence(inner)
         known = [condition for condition in self._query.conditions if not depends(condition, self._query)]
         text = select([self._query, inner], [*keys, *presence], [*known, *inner.conditions, *conditions])
@@ -250,7 +254,11 @@ class Expressions:
         return lambda rows: self._extreme(rows, compute, 1 if isinstance(node, exp.Max) else -1)
 
     def _present(self, rows: Sequence[Row], compute: Compute) -> list[tuple[int, Value]]:
-        """Return an expression's non-NULL values, each with the literal that is true if its row exists."""
+        """Evaluate a SQL expression for each row, and return (condition, value) pairs without the NULLs.
+
+        The condition is a Boolean solver variable, true if the solver's choices produce the row and its
+        value.
+        """
         if isinstance(compute, Item):
             at = compute.at
             return [(literal, row[at]) for literal, row in rows if row[at] is not None]
@@ -265,7 +273,10 @@ class Expressions:
         return found
 
     def _group_by_value(self, rows: Sequence[Row], compute: Compute, node: exp.Expr) -> list[list[int]]:
-        """Group rows by an expression's value; return the literals that say whether each row exists."""
+        """Group rows by an expression's value, giving each row as a Boolean solver variable.
+
+        A variable is true if the solver's choices produce its row.
+        """
         found: dict[object, list[int]] = {}
         for literal, value in self._present(rows, compute):
             if isinstance(value, Number | Truth):
@@ -274,7 +285,7 @@ class Expressions:
         return list(found.values())
 
     def _find_distinct(self, rows: Sequence[Row], compute: Compute, node: exp.Expr) -> list[int]:
-        """Return, for each distinct value, a literal that is true if the value occurs."""
+        """Return, for each distinct value, a Boolean solver variable that is true if the value occurs."""
         return [self._program.any_of(literals) for literals in self._group_by_value(rows, compute, node)]
 
     def require_different(self, node: exp.Expr) -> Callable[[Sequence[Row]], None]:
@@ -290,7 +301,7 @@ class Expressions:
         return require
 
     def _test_group(self, rows: Sequence[Row], compute: Compute, node: exp.Expr) -> Value:
-        """Compute ``all_different`` or ``all_equal`` for one group."""
+        """Translate the SQL aggregate ``all_different`` or ``all_equal`` into a condition for the solver."""
         program = self._program
         if node.name.lower() == "all_equal":
             holds = program.at_most(_count(self._find_distinct(rows, compute, node)), 1)

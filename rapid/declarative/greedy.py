@@ -15,7 +15,7 @@ from rapid.declarative.program import TRUE, Linear, Program, Sum
 
 
 class _Limits:
-    """The linear constraints of a program, and the slack that the greedy choices so far leave in each."""
+    """Tracks how much room each linear constraint has left while items are placed greedily."""
 
     def __init__(self, limits: Iterable[tuple[Mapping[int, int], float]]) -> None:
         self.room: list[float] = []
@@ -43,7 +43,7 @@ class _Limits:
         return True
 
     def needed(self, literals: list[int]) -> list[int]:
-        """Return those candidate choices that help to satisfy a lower bound that is not yet met."""
+        """Return those candidate placements that help to meet a constraint's unmet minimum."""
         if not self._has_minimum:
             return []
         room = self.room
@@ -55,7 +55,7 @@ class _Limits:
         return min(max([factor / size[at] for at, factor in of.get(n, ())], default=0.0) for n in literals)
 
     def left(self, literal: int) -> float:
-        """Return the slack that a choice would leave in the tightest constraint that it affects."""
+        """Return the room that a candidate placement would leave in the tightest constraint on it."""
         sums = [(at, factor) for at, factor in self.of.get(literal, ()) if factor > 0]
         # limits on counts decide only where there is no limit on sizes
         sums = [(at, factor) for at, factor in sums if self.size[at] < float("inf")] or sums
@@ -120,7 +120,7 @@ def place(
 
 
 class _Worth:
-    """Estimates how much each choice adds to an objective."""
+    """Estimates how much each candidate placement of an item adds to a policy's objective."""
 
     def __init__(self, program: Program, objective: Linear) -> None:
         while not program.conditional.keys().isdisjoint(objective.terms):

@@ -21,7 +21,7 @@ ORDERS = (exp.LTE, exp.GTE, exp.LT, exp.GT, exp.EQ)
 
 
 def add(space: Space, judge: Judge, bound: Bound) -> Linear | None:
-    """Add one statement to the program. For an objective, return the expression to maximise.
+    """Add a policy statement to the solver's input. For an objective, return the expression to maximise.
 
     Raises :class:`DataError` and :class:`PolicyError`.
     """
@@ -53,7 +53,10 @@ class Translation:
     # rows and groups
 
     def _rows(self, conditions: Sequence[exp.Expr]) -> list[Row]:
-        """Return every row that the query can produce under some plan, with a literal for its existence."""
+        """Return every row that the query can produce, whichever values the solver chooses.
+
+        Each row comes with a Boolean solver variable that is true if the chosen values produce it.
+        """
         expressions, program = self._expressions, self._program
         computed = [expressions.compile(c) for c in conditions if depends(c, self._query)]
         known = [c for c in conditions if not depends(c, self._query)]
@@ -110,7 +113,7 @@ class Translation:
         return list(groups.values())
 
     def _exists(self, rows: Sequence[Row]) -> int:
-        """Return a literal that is true if the result row of these input rows exists."""
+        """Return a Boolean solver variable that is true if these input rows produce a row of the result."""
         if self._query.is_grouped and not self._query.group:
             return TRUE
         return self._program.any_of(literal for literal, _ in rows)

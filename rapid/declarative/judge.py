@@ -94,7 +94,7 @@ class Judge:
         self._db.execute(f"INSERT INTO {quoted(view.name)} SELECT NULL, * FROM ({query})")
 
     def place(self, values: Mapping[Cell, object]) -> None:
-        """Write candidate values into the snapshot, and reset all other decisions to their old values."""
+        """Write a candidate plan into the copy of the tables, and reset the cells of earlier candidates."""
         # an interrupted call is rolled back as a whole
         self._db.execute("BEGIN")
         for table, column, row in self._placed.keys() - values.keys():
@@ -135,7 +135,10 @@ class Judge:
         return f"SELECT {shown} FROM ({inner}) WHERE NOT holds"
 
     def involved(self, bound: Bound) -> set[Cell]:
-        """Return the decisions that take part in a violation, except those in views and subqueries."""
+        """Return the table cells, among those that the solver fills, that violate this constraint.
+
+        Cells that the constraint reads through views and subqueries are left out.
+        """
         query = bound.query
         cells = [(query.sources[alias].name, column) for alias, column in query.decided]
         rows = [f"{alias}.row__" for alias, _ in query.decided]

@@ -35,7 +35,10 @@ RETRY = 1.0
 
 
 class Planner:
-    """Computes and publishes the plans of one ``placed_shards`` context. Leading requires ``rules``."""
+    """Computes and publishes the shard assignments of one ``placed_shards`` context.
+
+    Only a member with ``rules``, the policy and its database, can compute them.
+    """
 
     def __init__(self, cluster: Cluster, name: str, rules: Rules | None) -> None:
         self._cluster = cluster

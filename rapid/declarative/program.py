@@ -174,7 +174,7 @@ class Program:
     # conditions
 
     def all_of(self, literals: Iterable[int]) -> int:
-        """Return a literal for the conjunction."""
+        """Return a literal (a Boolean variable or its negation) that is true if all of ``literals`` are."""
         operands = frozenset(literals) - {TRUE}
         if FALSE in operands or any(-literal in operands for literal in operands):
             return FALSE
@@ -193,14 +193,14 @@ class Program:
         return found
 
     def any_of(self, literals: Iterable[int]) -> int:
-        """Return a literal for the disjunction."""
+        """Return a literal (a Boolean variable or its negation) that is true if any of ``literals`` is."""
         operands = frozenset(literals)
         found = -self.all_of(-literal for literal in operands)
         self._any[found] = operands
         return found
 
     def at_most(self, linear: Linear, limit: float) -> int:
-        """Return a literal for ``linear <= limit``."""
+        """Return a literal (a Boolean variable or its negation) that is true if ``linear <= limit``."""
         low, high = self.bounds(Linear(linear.terms))
         room = int((limit - linear.constant) // 1)
         if high <= room:

@@ -97,7 +97,7 @@ def _enclosing(node: exp.Expr, query: Query) -> Iterator[Query]:
 
 
 def _filters(query: Query, alias: str) -> list[exp.Expr]:
-    """Return the conditions that a row of this table must meet."""
+    """Return the query's WHERE and ON conditions that a row of the table ``alias`` must meet."""
     joins = query.tree.args.get("joins") or []
     where = query.tree.args.get("where")
     found = list(conjuncts(where and where.this))

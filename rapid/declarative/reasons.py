@@ -49,7 +49,7 @@ class Reasons:
                     self._reasons[cell] = reason
 
     def _find_regression(self) -> str | None:
-        """Return why the snapshot's values are worse than the plan; None if they are not."""
+        """Return why the values under trial are worse than the solver's plan; None if they are not."""
         for constraint in self._judge.violated():
             return f"staying would violate {constraint.name}"
         for objective, planned in zip(self._judge.objectives, self.plan.worth, strict=True):

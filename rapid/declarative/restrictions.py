@@ -31,7 +31,7 @@ class Restrictions:
         self._statement = statement
 
     def check(self, query: Query, goal: exp.Expr | None) -> None:
-        """Raise :class:`PolicyError` unless the solver supports the query and its goal."""
+        """Raise :class:`PolicyError` for unsupported SQL in a query or its CHECK or MAXIMIZE ``goal``."""
         if query.is_uncertain:
             self._check_supported(query, [goal] if goal is not None else [])
         elif goal is not None and (distinct := query.tree.args.get("distinct")):

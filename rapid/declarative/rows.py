@@ -95,7 +95,7 @@ def forbid(choices: Choices, bound: Bound) -> bool:
 
 
 class Space:
-    """The state shared while a policy is translated: the snapshot, candidate values and the program."""
+    """The state shared while a policy is translated: table copies, candidate values and solver input."""
 
     def __init__(self, snapshot: Snapshot, choices: Choices, program: Program) -> None:
         self.db = snapshot.db
@@ -105,7 +105,10 @@ class Space:
         """The values of the computed columns of views, which store an index into this list."""
 
     def presence(self, query: Query) -> tuple[list[str], Callable[[Sequence[Any]], int]]:
-        """Return the SQL columns that decide whether a row exists, and a function from them to a literal."""
+        """Return SQL columns that identify the solver's choices behind a query's row, and their reader.
+
+        The reader maps their values to a Boolean solver variable that is true if all those choices are made.
+        """
         chosen = [choice_of(alias, column) for alias, column in query.decided]
         tables = [self.choices.literals(query.sources[alias].name, column) for alias, column in query.decided]
         views = [f"{alias}.literal__" for alias, relation in query.sources.items() if relation.uncertain]

@@ -63,7 +63,7 @@ class Rules:
         return owners
 
     def _compile(self, connection: Connection) -> tuple[Model, Relation, str]:
-        """Return the model, the table of shards and its decided column."""
+        """Compile the policy; return its model, the table of shards, and the column for their owners."""
         model = Model(connection, self._policy)
         model._reject_views_of_members()
         found = [(table, column) for table in model._tables.values() for column in table.decisions]

@@ -40,7 +40,7 @@ OVERTIME = (0.2, 0.1)
 
 
 class Search:
-    """Solves a policy for one snapshot."""
+    """Searches for the best placement that satisfies a policy, on one copy of the tables."""
 
     def __init__(
         self, snapshot: Snapshot, relations: Iterable[Relation], statements: Sequence[Bound], until: float
@@ -173,7 +173,7 @@ class Search:
         return best.worth[0] == self._bounds[0] and self._size(cells) > self._affordable_size()
 
     def _shrink(self) -> None:
-        """Halve the size of programs, after one has exceeded the memory bound."""
+        """Halve the size limit of the problems given to the solver, after one has needed too much memory."""
         if self._newest <= 2 * len(self._opened):
             if self._best is not None:
                 raise Interrupted
@@ -184,7 +184,7 @@ class Search:
         self._largest = self._newest // 2
 
     def _size(self, cells: Iterable[Cell]) -> int:
-        """Return the total number of candidate values of these decisions."""
+        """Return the total number of values that the solver can choose from for these table cells."""
         return sum(self._counts[table, column] for table, column, _ in cells)
 
     def _affordable_size(self) -> int:
@@ -204,7 +204,7 @@ class Search:
                     yield (relation.name, column, row), value
 
     def _find_unassigned(self) -> frozenset[Cell]:
-        """Return the decisions whose value is NULL or no longer exists."""
+        """Return the table cells to be solved for whose current value is NULL or no longer exists."""
         found: set[Cell] = set()
         for table, column in self._counts:
             known = f"SELECT value FROM {quoted(values_of(table, column))}"
@@ -214,7 +214,7 @@ class Search:
         return frozenset(found)
 
     def _must_change(self) -> set[Cell]:
-        """Return the decisions that have no valid value or take part in a violation."""
+        """Return the table cells to be solved for that lack a valid value or violate a constraint."""
         found = set(self._gone)
         for bound in self._judge.violated():
             found |= self._judge.involved(bound)
@@ -288,7 +288,10 @@ class Search:
         return bounds[: len(self._objectives)]
 
     def _place_greedily(self, scope: Scope) -> None:
-        """Look for a first plan. Decisions that fit none of their sampled values get a second round."""
+        """Look for a first valid placement greedily, without the solver.
+
+        Table cells that fit none of a random sample of their values get a second try.
+        """
         newest, partial = (self._newest, self._opened), None
         is_sample = self._newest < self._size(self._opened)
         for values in scope.greedy(self._staying):

@@ -26,7 +26,10 @@ class Number:
 
 @dataclass(frozen=True)
 class Truth:
-    """A condition that depends on decisions. It is NULL when neither literal is true."""
+    """A SQL condition that depends on the solver's choices, as Boolean variables for true and false.
+
+    The condition is NULL when neither variable holds.
+    """
 
     true: int
     false: int

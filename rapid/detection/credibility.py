@@ -68,9 +68,10 @@ class Credibility:
         )
 
     def is_opposed(self, reports: SubjectReports) -> bool:
-        """Return whether observers on ``l`` rings say that the member answers them.
+        """Return whether observers on ``l`` rings contradict a member's failure, saying that it answers them.
 
-        An observer may have failed since, so it does not count once it is past the low watermark itself.
+        An observer does not count once it is itself reported on ``l`` rings, because it may have failed
+        since.
         """
         withdrawn = reports.reported & ~reports.down
         for observer, held in reports.observers.items():

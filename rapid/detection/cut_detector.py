@@ -234,7 +234,7 @@ class CutDetector(Tally):
 
     @property
     def refusing(self) -> list[SubjectReports]:
-        """The unstable members whose hosts have refused observers on ``l`` rings."""
+        """The unstable members whose hosts have refused connections from observers on ``l`` rings."""
         refusing = (one for one in self.unstable if one.refused.bit_count() >= self._l)
         return list(filter(self.credibility.is_actionable, refusing))
 
@@ -297,7 +297,7 @@ class CutDetector(Tally):
             self._classify(process, reports)
 
     def add_write(self, write: Value) -> None:
-        """Record an applicable write. It needs no observers, so it is stable at once."""
+        """Add a valid write of an agreed value to the next cut. A write needs no reports from observers."""
         self.routine.writes[write] = None
         self._changed = True
 

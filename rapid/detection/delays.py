@@ -149,11 +149,11 @@ class Delays:
         return not (self.queueing or (self._is_large and edge.misses_allowed))
 
     def watches(self, member: Endpoint) -> bool:
-        """Return whether this member is a subject."""
+        """Return whether this member measures the probe delays of ``member``, as one of its subjects."""
         return member in self._late
 
     def is_late(self, subject: Endpoint) -> bool:
-        """Return whether the subject's last answer missed the time to resend its probe."""
+        """Return whether the subject's last answer came only after its probe was due to be resent."""
         return self._late[subject] > 0
 
     def skipped_probes(self, now: float) -> int:

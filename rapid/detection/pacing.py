@@ -153,7 +153,10 @@ class Pacing:
         return self.next_tick(now + seconds)
 
     def choose_deferral(self, now: float, changing: bool, collecting: bool, voting: bool) -> Deferral:
-        """Return how long probes wait in this phase of a view change; see :meth:`Monitor.wake`."""
+        """Return how long to postpone non-urgent probes, so that they do not slow down a view change.
+
+        :meth:`Monitor.wake` explains the flags, which give the phase of the change.
+        """
         if voting and self._delays.skipped_probes(now):
             return UNLIMITED
         if collecting or now < self._change_expected_until:

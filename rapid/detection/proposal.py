@@ -50,7 +50,10 @@ class CutBuilder:
     def begin(
         self, subjects: Sequence[SubjectReports], writes: Iterable[Value], reported: Iterable[Endpoint]
     ) -> None:
-        """Begin the cut of these subjects and writes. The ``reported`` members may have failed as well."""
+        """Begin to build a cut from these subjects and writes of agreed values.
+
+        The ``reported`` members are suspected of failure, so the cut avoids promoting them to voters.
+        """
         doubtful = self.passed_over.union(reported)
         self._building = Computation(
             build_cut(self._configuration, subjects, writes, doubtful, self._max_failures)

@@ -34,7 +34,7 @@ class RoutineChanges:
         return bool(self.requested or self.writes)
 
     def on_reported(self, process: Process, status: Status) -> None:
-        """Record the subject of a new alert, if its change is routine."""
+        """Remember an alert's subject if the alert reports an update, or a leave in a small cluster."""
         if status is UPDATED or (status is LEAVING and self._size <= FEW_MEMBERS):
             self.requested[process] = None
 

@@ -126,7 +126,7 @@ class SubjectReports:
         return new
 
     def record(self, alert: Alert, new: int) -> None:
-        """Store the alert for these rings."""
+        """Record an alert's report, or its withdrawal, on the rings in the bitmap ``new``."""
         if alert.status is LEAVING:
             self.leaving |= new
             return

@@ -71,7 +71,7 @@ class Tally:
     # -- joiners
 
     def expect(self, joiners: Iterable[Endpoint]) -> None:
-        """Record the joiners of a proposal that comes without their alerts."""
+        """Record the addresses of a proposed cut's joiners, for which this member has received no alerts."""
         self._joiners.update(dict.fromkeys(joiners))
 
     def expects(self, endpoint: Endpoint) -> bool:

@@ -12,7 +12,7 @@ from rapid.detection.watermarks import IGNORED, STABLE, UNSTABLE, Stability
 
 
 class Verdicts:
-    """Applies the verdicts to the result of the H/L rule, and keeps them from one epoch to the next."""
+    """Adjusts a subject's stability if it is expired, dismissed or suppressed, also in later epochs."""
 
     def __init__(self, credibility: Credibility) -> None:
         self._credibility = credibility
@@ -20,7 +20,10 @@ class Verdicts:
         """The members' reports in earlier epochs with the same members, for the verdicts on them."""
 
     def amend(self, by_count: Stability, reports: SubjectReports) -> Stability:
-        """Return a subject's stability: the H/L rule's result, corrected by verdicts and credibility."""
+        """Return a subject's stability: ``by_count``, from its number of reports, corrected by any verdict.
+
+        A subject that too few distinct observers report is not stable by its count alone.
+        """
         if by_count is IGNORED or (by_count is STABLE and self._credibility.has_multiple_reporters(reports)):
             return by_count
         if reports.expired:

@@ -178,7 +178,7 @@ class ProxyCall:
         return getattr(self._error, field)()
 
     async def _forward(self, operation: Callable[[], Awaitable[Any]]) -> Any:
-        """Run an operation of gRPC's call, and raise this call's error in place of gRPC's cancellation."""
+        """Await an operation of the wrapped gRPC call; raise the error given to :meth:`fail`, if any."""
         task = asyncio.current_task()
         assert task is not None
         requested = task.cancelling()

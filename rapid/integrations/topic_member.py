@@ -206,9 +206,10 @@ class TopicMember:
                     await cluster.close()  # no voter is left to agree on a leave
 
     async def _await_staleness(self, sender: rapid.Cluster) -> None:
-        """Wait until the sender is stale, so that it never keeps a cluster alive after all workers have left.
+        """Wait until the send-only member must stop: it was removed, has lost all workers, or has a vote.
 
-        The last voter of a cluster hands its vote to any member, and the protocol lets none refuse it.
+        A sender must not keep a cluster alive after all workers have left. The last voter of a cluster hands
+        its vote to any member, and the protocol lets none refuse it.
         """
         with suppress(StateError):  # the member has failed, and has logged why
             async for _ in sender.changes():
@@ -267,7 +268,10 @@ class TopicMember:
         return Outcome(bool(peers.members), tuple(str(one.endpoint) for one in silent), self._where)
 
     async def _announce(self, sender: rapid.Cluster) -> None:
-        """Mark the sender as unconfirmed in its metadata, so that listeners call ``missed`` if it ends."""
+        """Note in a send-only member's metadata that listeners have not confirmed one of its messages.
+
+        If that member then ends, the listeners call their ``missed`` callback.
+        """
         if self._announced is None:  # once, so that only the first callers wait for a lost quorum
             self._announced = asyncio.create_task(self._update(sender, UNCONFIRMED))
         await asyncio.wait([self._announced])

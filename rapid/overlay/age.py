@@ -23,7 +23,7 @@ _MARK = re.compile(r"([0-9]{1,20}):([0-9a-f]{8})")
 
 
 def find_joined(member: Member) -> float:
-    """Return the version in which a member has announced that it joined; infinite without one."""
+    """Return the number of the view in which a member joined, from its metadata; infinite if absent."""
     mark = _MARK.fullmatch(member.metadata.get(AGE_KEY, ""))
     return int(mark[1]) if mark and mark[2] == _abbreviate(member) else inf
 
@@ -39,7 +39,7 @@ def mark_founder(member: Member) -> Member:
 
 
 def require_room(metadata: Mapping[str, str]) -> None:
-    """Raise :class:`MetadataError` if a member with these metadata could not announce its age."""
+    """Raise :class:`MetadataError` if the metadata lack room to record when the member joined."""
     size = sum(len(key.encode()) + len(value.encode()) for key, value in metadata.items() if key != AGE_KEY)
     if size > (limit := METADATA_LIMIT - ROOM):
         raise MetadataError(f"the metadata have {size} bytes, but to announce an age the limit is {limit}")
@@ -58,7 +58,10 @@ class OwnAge:
         self._joined = 0
 
     def announce(self, metadata: Mapping[str, str]) -> None:
-        """Announce the age from now on. Raise :class:`MetadataError` if ``metadata`` leaves no room."""
+        """Publish in this member's metadata, from now on, the view in which it joined.
+
+        Raises :class:`MetadataError` if ``metadata`` leaves no room for that entry.
+        """
         require_room(metadata)
         self.is_announced = True
 
@@ -68,7 +71,7 @@ class OwnAge:
             self._me, self._joined = me, version
 
     def on_evicted(self) -> None:
-        """Drop the age. A voter with a seat returns with its node id, but as the youngest."""
+        """Forget in which view this member joined, so that it counts as the youngest if it returns."""
         self._me = None
 
     def with_mark(self, metadata: Mapping[str, str]) -> dict[str, str]:

@@ -18,7 +18,7 @@ def has_departing_voter(configuration: Configuration, cut: Cut) -> bool:
 
 
 def list_heirs(configuration: Configuration, cut: Cut) -> list[Endpoint]:
-    """Return the members that the cut promotes, if they are the only voting members afterwards."""
+    """Return the members that gain a vote in this cut, if no other voting member remains; else none."""
     promoted = [one.endpoint for one in cut.updated if one.votes and not configuration.votes(one.endpoint)]
     return promoted if promoted and configuration.voting_members_after(cut) == len(promoted) else []
 

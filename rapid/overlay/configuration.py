@@ -426,7 +426,7 @@ class Configuration:
         return "no voter would be left" if self.size_after(cut) > 0 and not has_voter else None
 
     def removed_members(self, cut: Cut) -> Sequence[Removal]:
-        """Return the removals of a cut without those that release a seat."""
+        """Return a cut's removals of members, leaving out those of offline voters (seats)."""
         return [one for one in cut.removed if one.endpoint in self] if self.seats else cut.removed
 
     def size_after(self, cut: Cut) -> int:

@@ -279,7 +279,7 @@ def level_of(member: Member) -> int:
 
 
 def state_level(metadata: Mapping[str, str]) -> Mapping[str, str]:
-    """Add this version's level to the metadata of a durable member, if there is room."""
+    """Add this release's protocol level to a durable voter's metadata, if there is room."""
     try:
         return checked_metadata({**metadata, LEVEL_KEY: str(PROTOCOL_LEVEL)})
     except MetadataError:

@@ -76,7 +76,10 @@ def _to_a_joiner(header: Header, here: AcceptanceContext) -> str | None:
 
 
 def _of_a_member(name: str) -> Callable[[Header, AcceptanceContext], str | None]:
-    """Return a rule that accepts members of the view and reported joiners."""
+    """Return a check that refuses a message unless a member or a reported joiner has sent it.
+
+    The check returns None, or the name of a rejection counter, which contains ``name``.
+    """
 
     def rule(header: Header, here: AcceptanceContext) -> str | None:
         view = here.configuration
@@ -127,7 +130,7 @@ def _gossip(header: Header, here: AcceptanceContext) -> str | None:
 
 
 def _answer(name: str) -> Callable[[Header, AcceptanceContext], str | None]:
-    """Return a rule that accepts an answer only from a peer that was asked."""
+    """Return a check that refuses a response message unless this process has asked its sender."""
 
     def rule(header: Header, here: AcceptanceContext) -> str | None:
         view = here.configuration

@@ -13,7 +13,7 @@ Apply = Callable[[Configuration, Cut], Configuration]
 
 
 class Applier:
-    """Computes the successor of the present configuration. A small cut takes a single step.
+    """Applies a decided cut in short steps, to compute the next configuration. A small cut takes one.
 
     Until the last step the member stays in its decided epoch, as if the decision were still on its way.
     ``due`` is the time of the next step. ``apply``, if given, replaces the steps by one call.

@@ -150,7 +150,7 @@ class CatchUp:
             self._outbox.send(batch.sender, decided)
 
     def _may_answer(self, peer: Endpoint, now: float) -> bool:
-        """Return whether to answer this peer outside the view now."""
+        """Apply the rate limit for sending missed views to non-members; return whether this peer passes."""
         answered, pause = self._answered, self._settings.probe_retry
         while (first := next(iter(answered), None)) is not None and answered[first] + pause <= now:
             del answered[first]

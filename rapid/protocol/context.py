@@ -198,7 +198,10 @@ class Context:
 
     @property
     def remembers(self) -> bool:
-        """Whether this is a voter whose state file names a durable cluster. It never founds another."""
+        """Whether this is a durable voter that knows a cluster of mostly durable voters.
+
+        Such a voter never founds another cluster.
+        """
         view, votes = self.configuration, self.identity.preferred.votes or self.member.votes
         return self.options.durable and votes and view is not None and view.is_durable
 

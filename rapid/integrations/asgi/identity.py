@@ -30,9 +30,10 @@ _FRAMEWORKS = ("starlette", "fastapi", "django", "channels", "rapid", "functools
 
 
 def find_marks(app: Any, routes: Iterable[Any], has_key: Callable[[str], bool]) -> list[str]:
-    """Return the strings that identify an application: the package and path of each keyed route.
+    """Return strings that tell one ASGI application from another that uses the same name for its shards.
 
-    Without keyed routes, return only the application's package, if that is known.
+    Each is the package and path of a route whose path contains a shard key (``has_key``). Without such
+    routes, return only the application's package, if that is known.
     """
     marks = {
         f"{package} {_PLACEHOLDER.sub('{}', path)}"

@@ -221,7 +221,7 @@ async def _receive(tunnel: Tunnel) -> Message | None:
 
 
 async def _send(tunnel: Tunnel, message: Message) -> bool:
-    """Send a message, a long body in pieces that fit the window. Return False when the tunnel has ended."""
+    """Send an ASGI message to the peer, splitting a long body. Return False if the tunnel has ended."""
     body = message.get("body", b"")
     last = max(0, len(body) - 1) // WINDOW * WINDOW
     for start in range(0, last, WINDOW):

@@ -70,14 +70,14 @@ class Tunnel:
         self._consumed = 0
 
     async def send(self, data: bytes) -> bool:
-        """Send a message once the window allows it. Return False when the tunnel has ended."""
+        """Send a message once flow control allows it. Return False when the tunnel has ended."""
         while self._credit <= 0 and self.reason is None:
             self._writable.clear()
             await self._writable.wait()
         return self.post(data)
 
     def post(self, data: bytes) -> bool:
-        """Queue a message without waiting for the window. Return False when the tunnel has ended."""
+        """Queue a message for the peer, ignoring flow control. Return False when the tunnel has ended."""
         if self.reason is None:
             self._credit -= len(data) + OVERHEAD
             self._put(_DATA, data)
@@ -107,7 +107,7 @@ class Tunnel:
         self._put(_CREDIT, _ID.pack(0))
 
     def reject(self) -> None:
-        """Count a message that cannot be read, and end the tunnel."""
+        """Close the tunnel because the peer has sent a malformed message, and count that error."""
         self._inbox.clear()
         self._tunnels.count_malformed()
         self.close()

@@ -139,7 +139,7 @@ class BulkJoin:
         return False
 
     def on_joiners(self, message: Joiners, now: float) -> None:
-        """Handle a seed's assignment of joiners, its announcement, or a report of verified joiners."""
+        """Handle a list of joiners in a mass join: ones to probe, to wait for, or already verified."""
         context, sender = self._context, message.sender
         sponsor = self._sponsor_for(message.cluster_id, message.version)
         joiners = tuple(filter(self._may_admit, message.members))
@@ -194,7 +194,7 @@ class BulkJoin:
     # -- changes of the view
 
     def follow(self, attempt: JoinAttempt, now: float) -> None:
-        """Track this seed's own attempt to join, and tell the waiting joiners of each new version."""
+        """Track this seed's own attempt to join, and tell its waiting joiners of each new view number."""
         self._attempt = attempt if attempt.contact is not None else None
         if self._followed != self._position:
             self._followed, self._sponsor = self._position, None
@@ -204,7 +204,7 @@ class BulkJoin:
             self._settle(now)
 
     def enter(self, epoch: Epoch, cut: Cut | None, now: float) -> None:
-        """Begin an epoch: pass the view on to the admitted joiners, and refer the others to it."""
+        """Begin an epoch: send the new view to admitted joiners, and tell the others their observers."""
         joined, sponsor = self._epoch is None, self._sponsor
         self._epoch, self._attempt, self._sponsor, self._followed = epoch, None, None, (None, 0)
         self._intake.interrupt()
@@ -315,7 +315,10 @@ class BulkJoin:
         self._context.outbox.answer(token, request.sender, reply)
 
     def _answer_entry(self, entry: Entry, now: float) -> None:
-        """Send the view to a joiner whose sponsor cannot, or refer a joiner that was not admitted."""
+        """After a mass join, send the new view to a joiner whose sponsor cannot send it.
+
+        A joiner that was not admitted is told its observers instead.
+        """
         assert self._epoch is not None, "the backlog ends with the membership"
         context, view, joiner = self._context, self._epoch.configuration, entry.member
         if not view.includes(joiner):

@@ -16,7 +16,7 @@ ROOM = 32 * 1024 * 1024
 
 
 class Entry:
-    """A joiner in the tree.
+    """A joiner of a mass join, in the tree of sponsors that probe each other for the seed.
 
     ``token`` is its connection, if it has asked this process. ``sponsor`` is the joiner that probes it; None
     means this process. It is ``reached`` once it has answered its sponsor, and ``verified`` when its sponsor
@@ -35,7 +35,7 @@ class Entry:
 
 
 class Cohort:
-    """The joiners by address. A newer process replaces an older one.
+    """The joiners of a mass join by address, in trees of sponsors. A newer process replaces an older one.
 
     Trees grow from the leaves: a newcomer sponsors earlier joiners. So its connection is needed only for a
     moment, and a seed need not keep thousands open.

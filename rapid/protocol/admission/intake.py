@@ -44,7 +44,7 @@ class Intake:
         return self._settings.batch_idle_window * (1 + count / JOINERS_PER_WINDOW) + self._delays.lag(now)
 
     def expect(self, joiner: Endpoint, now: float) -> None:
-        """Wait for a joiner that has asked, or whose probes begin."""
+        """Keep the batch of joiners for the next cut open for a joiner that no probe has verified yet."""
         if joiner not in self._joiners and len(self._expected) < LIMIT:
             self._expected.add(joiner)
             self._reschedule(now)

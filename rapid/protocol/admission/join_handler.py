@@ -178,7 +178,7 @@ class JoinHandler:
         self.bulk.close()
 
     def on_join_request(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
-        """Handle phase 1 as a seed: check compatibility, then name the joiner's observers."""
+        """Answer a joiner's first request: check its settings, then tell it who its observers are."""
         epoch, settings = self._epoch, self._context.settings
         assert epoch is not None, "only a member handles joiners"
         view = epoch.configuration
@@ -216,7 +216,7 @@ class JoinHandler:
             self._outbox.answer(token, request.sender, in_use)
 
     def on_observe_request(self, request: ObserveRequest, token: Hashable | None, now: float) -> None:
-        """Handle phase 2: validate the request, then relay it or start probing the joiner."""
+        """Validate a joiner's request to be observed, then forward it or start probing the joiner."""
         epoch, joiner = self._epoch, request.member
         if epoch is None or request.cluster_id != epoch.configuration.cluster_id:
             self._outbox.reject("observe_request_for_other_cluster", request.sender)
@@ -312,7 +312,7 @@ class JoinHandler:
             self._refuse(token, endpoint, JoinStatus.UNREACHABLE, "it has given up", observers=(self._me,))
 
     def on_unreached(self, message: JoinerUnreachable) -> None:
-        """Tell a relayed joiner that an observer did not reach it."""
+        """Tell a joiner whose request this member has forwarded that an observer could not reach it."""
         relayed = self._join_relay.relayed(message.joiner, message.node_id)
         if relayed is None:
             self._outbox.reject("unknown_relayed_joiner", message.sender)
@@ -366,7 +366,7 @@ class JoinHandler:
         return ring_bits(view.subjects(joiner.endpoint), self._me)
 
     def _report_unreachable(self, joiner: Joiner, reason: AlertReason) -> None:
-        """Tell the joiner, or its relay, why this member does not report it."""
+        """Tell a joiner that it has failed this observer's probe, directly or through a relaying member."""
         self._outbox.stats["joiners_unreachable"] += 1
         member, relay = joiner.member, joiner.relay
         if joiner.token is not None:

@@ -18,7 +18,7 @@ ROOM = 32 * 1024 * 1024
 
 
 class RelayedJoiner(NamedTuple):
-    """A joiner that waits for the epoch after ``version``."""
+    """A joiner whose request this member passes to its observers in the view ``version``."""
 
     member: Member
     version: int
@@ -26,7 +26,10 @@ class RelayedJoiner(NamedTuple):
 
 
 class JoinRelay:
-    """Remembers relayed joiners by their address. A newer process replaces an older one."""
+    """Remembers the joiners whose requests this member passes to their observers, to answer them later.
+
+    A newer process replaces an older one at the same address.
+    """
 
     def __init__(self, room: int = ROOM) -> None:
         self._relayed: dict[Endpoint, RelayedJoiner] = {}

@@ -112,7 +112,10 @@ class Agreement:
 
     @property
     def led(self) -> list[Endpoint]:
-        """The voters to which this coordinator has sent a round directly. It also sends them the decision."""
+        """The voters that this member contacts directly, if it coordinates a classic round.
+
+        This member also sends them the decision.
+        """
         voters = self._configuration.voters if self._leads else ()
         return [voter for index, voter in enumerate(voters) if index != self.instance.me]
 

@@ -114,7 +114,7 @@ class Convergecast:
 
     @property
     def follows(self) -> bool:
-        """Whether this member sees only a part of the alerts, and so leaves the proposal to the root."""
+        """Whether this member leaves proposing a cut to the tree's root, which alone sees all alerts."""
         return self.is_active and self._root != self._context.me
 
     @property
@@ -188,7 +188,7 @@ class Convergecast:
             self._flood("lease", now)
 
     def wake(self, now: float) -> None:
-        """Pass a new proposal on, send the parent the entries that it lacks, and repair the tree."""
+        """Forward a new proposal, send pending alerts and votes towards the root, and handle timeouts."""
         if now < self.due:
             return
         me, root, reported = self._context.me, self._root, set(self._detector.reported)
@@ -215,7 +215,7 @@ class Convergecast:
         self.due = self._next_timer
 
     def _take(self, entry: GossipEntry, source: Endpoint | None, now: float) -> None:
-        """Route a new gossip entry along the tree, or start to flood if the tree cannot carry it."""
+        """Route a new alert, vote or proposal along the tree, or fall back to gossip if the tree cannot."""
         if isinstance(entry, Cut) and self._proposed is None:
             self._take_proposal(entry, source, now)
         elif isinstance(entry, Alert) or (isinstance(entry, Vote) and entry.rank == FAST):
@@ -267,7 +267,10 @@ class Convergecast:
         return min(self._send_at, self._ends_at, self._repair_at, self._inquiry.due)
 
     def _is_needed(self, entry: Alert | Vote) -> bool:
-        """Return whether the root may lack this entry. It has the alerts behind its own proposal."""
+        """Return whether to send an alert or vote towards the tree's root.
+
+        Alerts about the subjects of the root's proposal are not needed, since the root has them.
+        """
         return isinstance(entry, Vote) or entry.subject.endpoint not in (self._proposed or ())
 
     def _deadline(self, now: float) -> float:

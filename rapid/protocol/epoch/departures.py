@@ -45,13 +45,16 @@ class Departures:
         self.due = inf
 
     def on_requested(self, departing: Endpoint | None = None) -> None:
-        """Record a request to leave or to be updated. Answers from before a voter's request prove nothing."""
+        """Record a request to leave or to be updated, and start counting the voters' answers anew.
+
+        Earlier answers do not prove that a quorum remains. A repeated request changes nothing.
+        """
         if self._heard is None or departing not in self._departing:
             self._departing.add(departing)
             self._heard, self._heard_since, self._repeats, self.due = {self._me}, inf, 0, inf
 
     def on_heard(self, peer: Endpoint) -> bool:
-        """Record a message from a member, and return whether a cut waits for it."""
+        """Record that a member is alive, and return whether a delayed cut was waiting to hear from it."""
         if self._heard is not None:
             self._heard.add(peer)
         is_awaited = peer in self._awaited or peer in self.silent_heirs
@@ -59,7 +62,10 @@ class Departures:
         return is_awaited
 
     def permit(self, cut: Cut | None, now: float) -> bool:
-        """Return whether to propose this cut now. None ends the wait."""
+        """Return whether enough staying voters have answered to propose this cut now.
+
+        If ``cut`` is None, stop waiting for their answers.
+        """
         if self._heard is not None:
             self._heard_since = min(self._heard_since, now)
         if cut is not None:

@@ -197,7 +197,7 @@ class Epoch:
 
     @property
     def collecting(self) -> bool:
-        """Whether entries are on their way along the tree; see :class:`Convergecast`."""
+        """Whether alerts and votes currently travel along the convergecast's tree, instead of by gossip."""
         return self._convergecast is not None and self._convergecast.due < inf
 
     @property
@@ -392,7 +392,7 @@ class Epoch:
             self._convergecast.on_send_failed(peer, now)
 
     def expire_report(self, peer: Endpoint, now: float) -> None:
-        """Withdraw a report that is out of date, such as one of the process before a restart."""
+        """Withdraw this member's outdated failure report about a peer, such as one that has restarted."""
         if (report := self._own.standing(peer)) is not None:
             report.at = -inf
             self._review(peer, now)

@@ -110,7 +110,7 @@ class Gossip:
             self.due = min(self.due, soonest)
 
     def flush(self, now: float) -> None:
-        """Send the entries so far without waiting for others, even if this member lags."""
+        """Send the pending alerts and votes without the usual batching delay, even if this member lags."""
         if self.divert is None:
             self.due = min(self.due, now)
 
@@ -144,7 +144,7 @@ class Gossip:
                 self._send(target, batch)
 
     def avoid(self, neighbour: Endpoint) -> None:
-        """Replace a neighbour that does not answer by the next one, which receives the whole log."""
+        """Stop gossiping to an unresponsive neighbour. Its replacement gets all entries of this epoch."""
         self._avoided.add(neighbour)
         self._choose_neighbours()
 
@@ -356,7 +356,7 @@ class Gossip:
         )
 
     def _compact(self) -> None:
-        """Delete obsolete entries from the log, and adjust the neighbours' cursors."""
+        """Drop superseded alerts and votes from the gossip history, and adjust each neighbour's position."""
         log, self._log = self._log, []
         positions = [0]
         for logged in log:

@@ -40,9 +40,10 @@ class Inquiry:
         self.due: float = inf
 
     def on_alert(self, alert: Alert, now: float) -> None:
-        """Record a new alert. The other observers get the time of one batch for theirs.
+        """Record a failure alert, and schedule the request for the reports of the subject's other observers.
 
-        A busy root also waits while alerts keep arriving, because its requests would only delay the rest.
+        Those observers first get ``batch_max_delay`` to report unasked. A busy member also waits while alerts
+        keep arriving, because its requests would only delay the rest.
         """
         if alert.status is Status.DOWN and (subject := alert.subject.endpoint) not in self._asked:
             self._alerts[subject] = alert

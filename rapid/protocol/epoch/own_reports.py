@@ -40,7 +40,10 @@ class OwnReports:
         return list(previous._down.values())
 
     def backdate(self, earlier: Report) -> None:
-        """Give a repeated report the time of the original, so that frequent views do not prolong it."""
+        """Keep the original time of a failure report that this member repeats in a new epoch.
+
+        Otherwise frequent views would keep postponing the report's withdrawal.
+        """
         self._down[earlier.subject.endpoint].at = earlier.at
 
     def is_repeated(self, alert: Alert) -> bool:

@@ -91,7 +91,7 @@ class PreVote:
                 self.on_heard(self._context.delays.links.list_heard(sent_at), now)
 
     def on_alert(self, alert: Alert, now: float) -> None:
-        """Handle an alert that the detector has just recorded."""
+        """Use a failure alert in the check for a majority: its subject may be silent, its sender is alive."""
         if alert.status is not Status.DOWN:
             return
         if alert.reason is AlertReason.SILENT or not self._is_mesh:

@@ -117,7 +117,7 @@ class Proposer:
             self._delay.due = self._convergecast.delay_proposal(now)
 
     def on_proposals(self) -> Sequence[Member]:
-        """Adopt the first proposal that admits a crowd, and return its joiners, the first time only."""
+        """Adopt the first proposed cut that admits a mass join, and return its joiners; later, none."""
         for cut in self._agreement.proposals.values():
             if self._crowd is None and needs_no_alerts(len(cut.joined), self._configuration.level):
                 self._crowd = cut
@@ -157,7 +157,10 @@ class Proposer:
         self._restart_routine_timeout(now)
 
     def end_delay(self, now: float) -> bool:
-        """Return whether the proposal's delay, or the wait for a silent voter-to-be, has just ended."""
+        """Return whether to reconsider proposing a cut, because a reason to delay it has just ended.
+
+        Either the wait for further changes is over, or a member that the cut would make a voter is silent.
+        """
         return self._delay.fires(now) | self.departures.pass_over_heirs(now)
 
     def release_routine_changes(self, now: float) -> bool:
@@ -172,14 +175,17 @@ class Proposer:
         return True
 
     def watch_joiners(self, now: float) -> None:
-        """Run the timeout of unstable joiners while they delay a removal."""
+        """Start a timer if unstable subjects delay the removal of a member; otherwise stop the timer.
+
+        When it fires, :meth:`expire_joiners` ignores the unstable joiners, so that the removal can proceed.
+        """
         if self._agreement.proposal is not None or not self._detector.removals_wait:
             self._joiner_timeout.stop()
         elif not self._joiner_timeout.is_running:
             self._joiner_timeout.due = now + self._settings.batch_max_delay
 
     def expire_joiners(self, now: float) -> bool:
-        """Ignore the unstable joiners after their timeout, and return whether it fired. They join later."""
+        """Stop waiting for unstable joiners if they have delayed a removal too long; return whether so."""
         if not self._joiner_timeout.fires(now):
             return False
         for reports in self._detector.unstable:
@@ -189,7 +195,10 @@ class Proposer:
         return True
 
     def choose(self, now: float) -> Cut | None:
-        """Return the cut to propose now: the detector's, or a reset if stale joiners fill the memory."""
+        """Return the cut to propose now, or None.
+
+        The cut is an epoch reset if the reports of joiners that were never admitted take too much memory.
+        """
         detector, proposals = self._detector, self._agreement.proposals
         inferred = detector.implicit
         if self._routine_timeout.is_running and any(cut.is_routine for cut in proposals.values()):
