@@ -153,7 +153,7 @@ class Epoch:
     def _list_timers(self) -> list[Timed]:
         """Return all components whose deadlines :meth:`wake` handles."""
         parts = self.batch, self.gossip, self.agreement, self._quorum_check, self._reinforcement, self._writes
-        optional = self._sweep, self._convergecast, self._inquiry, self._resumption
+        optional: list[Timed | None] = [self._sweep, self._convergecast, self._inquiry, self._resumption]
         return [self._next_step, *parts, *self._proposer.timers, *filter(None, optional)]
 
     def inherit(self, previous: Epoch, now: float) -> None:
