@@ -130,7 +130,8 @@ def _call_on_thread(call: Callable[[Any], Result], argument: object) -> Future[R
 async def _bind(options: Options, local: str | None) -> Rounds:
     """Create this node's cluster member, and make it listen.
 
-    The member takes a free seed address of this machine, or else the first seed's port, or else any port.
+    A voter tries the seed addresses of this machine or, if there are none, the first seed's port. Failing
+    that, the member takes any port. A given ``listen`` address overrides this.
     """
     first, given = options.seeds[0], options.member
     wildcard, own = "::" if ":" in first.host else "0.0.0.0", rapid.Endpoint(local, 0) if local else "auto"

@@ -408,7 +408,7 @@ class JoinAttempt:
         return None
 
     def _ask_observers(self, reply: JoinReply, cluster_id: ClusterId, now: float) -> None:
-        """Ask the observers named in a seed's reply to admit this process, once per version of the view."""
+        """Ask the observers named in a seed's reply to admit this process, unless it still awaits them."""
         restarted = Restarted(self.member.endpoint, self.member.node_id)
         for observer in dict.fromkeys(reply.old_observers):
             self._outbox.send(observer, restarted)

@@ -19,7 +19,7 @@ def is_bootstrapped(size: int, version: int, expected: int) -> bool:
 
 
 class JoinTimer:
-    """Schedules the warnings and the timeout of a process that waits for its first view.
+    """Schedules the warnings of a process that waits to join a cluster, and the timeout of a rejoin.
 
     The first warning is due after ``settings.join_warning``, and each further one after twice as long.
     ``ends`` is when the process gives up, and ``due`` the next time at which either is due.
