@@ -480,17 +480,13 @@ class Node:
         )
         return acceptance.refusal(header, here)
 
-    def on_send_failed(
-        self, endpoint: Endpoint, now: float, *, refused: bool, exhausted: bool = False
-    ) -> None:
-        """Handle a failed connection.
+    def on_exhausted(self, endpoint: Endpoint) -> None:
+        """Record that this process lacks descriptors, ports or buffers for a connection that fails now."""
+        self._parts.join_handler.on_exhausted(endpoint)
 
-        ``refused``: the host has refused or reset it. ``exhausted``: this process lacks descriptors, ports or
-        buffers for it.
-        """
+    def on_send_failed(self, endpoint: Endpoint, now: float, *, refused: bool) -> None:
+        """Handle a failed connection. ``refused``: the host has refused or reset it."""
         self._advance(now)
-        if exhausted:
-            self._parts.join_handler.on_exhausted(endpoint)
         if (attempt := self._parts.state.attempt) is not None:
             attempt.unreachable(endpoint, now, refused=refused)
         if isinstance(state := self._parts.state, Membership):

@@ -426,8 +426,9 @@ class Driver:
         return self._core.refusal(header)
 
     def _send_failed(self, endpoint: Endpoint, refused: bool) -> None:
-        exhausted = self._transport is not None and is_exhaustion(self._transport.last_error(endpoint) or "")
-        self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused, exhausted=exhausted))
+        if self._transport is not None and is_exhaustion(self._transport.last_error(endpoint) or ""):
+            self._turn(lambda core, now: core.on_exhausted(endpoint))
+        self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused))
         if refused:
             self._clear_silence(endpoint)
             self._check_directory()

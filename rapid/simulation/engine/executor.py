@@ -148,8 +148,9 @@ class Executor:
         (process.refusals if refused else process.unsent).discard(host)
         now = self._scheduler.now
         self._trace.mix(now, process.number, number, -1 if refused else -2)
-        # only a link that does not connect fails without a refusal
-        process.node.on_send_failed(host.endpoint, process.clock(now), refused=refused, exhausted=not refused)
+        if not refused:  # only a link that does not connect fails like that
+            process.node.on_exhausted(host.endpoint)
+        process.node.on_send_failed(host.endpoint, process.clock(now), refused=refused)
         self.carry_out(process)
 
     def _defer(self, process: Process, handler: Callable[..., None], *arguments: object) -> None:
