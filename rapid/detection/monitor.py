@@ -248,7 +248,7 @@ class Monitor:
         return self._take_steps()
 
     def on_refused(self, endpoint: Endpoint, now: float) -> Sequence[Step]:
-        """Handle a refused or reset connection to this endpoint."""
+        """Count a refused or reset connection as a failed probe, or probe the subject soon if none is out."""
         edge = self.edges.get(endpoint)
         if edge is None:
             return NOTHING

@@ -70,7 +70,7 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, invariant):
 
 def test_a_cluster_with_values_that_admits_an_older_version_is_found(monkeypatch):
     for module in (configuration, levels, proposal):
-        monkeypatch.setattr(module, "LEVEL_0_2", 2)
+        monkeypatch.setattr(module, "LEVEL_AGREED_VALUES", 2)
     with pytest.raises(InvariantViolation, match="does not know them"):
         rules.test_an_older_version_never_shares_a_view_with_values(3.0)
 

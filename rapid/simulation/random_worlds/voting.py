@@ -111,7 +111,7 @@ class Voting(RandomFaults):
         world.update(member, metadata=metadata, votes=votes)
 
     def update_some(self, votes: bool | None = None, most: int = 3) -> None:
-        """Update some running members, one or several times in a row."""
+        """Have some running members change their metadata or voting status, once or repeatedly."""
         rng = self.rng
         chosen = [one for one in self.running(1.0) if votes is None or self.votes(one) is not votes]
         for member in rng.sample(chosen, min(len(chosen), rng.randint(1, most))):

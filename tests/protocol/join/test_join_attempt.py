@@ -160,7 +160,8 @@ def test_a_joiner_that_cannot_be_reached_learns_by_which_observers() -> None:
     stage.script = script
     joiner = stage.add(9, 0)
     assert stage.until(lambda: stage.told(joiner, JoinFailed), 10.0)
-    told = reason(stage.events[outside])
+    told, _, reached = reason(stage.events[outside]).partition(", although it was reached by ")
+    assert sorted(reached.split(", ")) == [str(at(0)), str(at(2))]
     assert f"{outside} was refused by its observers" in told
     assert told.endswith(" (its probes went unanswered)")
     named = {endpoint for endpoint in map(at, range(10)) if str(endpoint) in told.partition("observers")[2]}

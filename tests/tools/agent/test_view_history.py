@@ -47,7 +47,7 @@ def test_on_what_ground_each_observer_reported() -> None:
     stub = formed(6)
     for ring, reason in enumerate(AlertReason):
         stub.alert(at(2), [ring], reason=reason)
-    told = [None, "silent", "refused", "unhealthy", "replaced", "reinforced", "starved"]
+    told = [None, "silent", "refused", "unhealthy", "replaced", "reinforced", "starved", "exhausted"]
     assert [alert["reason"] for alert in stub.record.alerts] == told
     assert [alert["reason"] for alert in stub.record.why(at(2))["alerts"]] == told
     stub.change(removed=[at(2)])
