@@ -15,6 +15,11 @@ SHARED_CAUSES = {"probation", "starved", "gathering", "witness", "other_release"
 """The causes that ``rapid status`` of 0.8.0 finds by their phrases."""
 
 
+def require_plain(text):
+    assert type(text) is str, "serializers and older releases know no subclass"
+    return text
+
+
 async def ask(network, *addresses, operator=None):
     answers, findings = await (operator or Operator(network)).examine(*addresses, patience=3)
     lines = [f"{one.code}: {one.text} {one.remedy}" for one in findings]
@@ -32,8 +37,7 @@ def keep_failing(network, errors, address=None, **options):
                 async with rapid.Cluster(address, **options):
                     await idle()
             except rapid.JoinError as error:
-                assert type(error.args[0]) is str, "serializers and older releases know no subclass"
-                errors.append(f"JoinError: {error}")
+                errors.append(f"JoinError: {require_plain(error.args[0])}")
             await asyncio.sleep(1)
 
     return str(network.launch(main, address).endpoint)
