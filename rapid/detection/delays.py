@@ -15,8 +15,12 @@ those of the others (:class:`LinkQuality`). A late or missing answer has the fir
    subject for a limited time.
 5. Otherwise **the subject** is at fault, and its observer reports it.
 
-A failed probe that lag has prolonged also counts for those that were not sent meanwhile. Together with the
-limits of the excuses, that bounds the stay of a dead member (docs/limits.md).
+Lag must not hide a dead member. From the second failure in a row, a probe that lag has prolonged counts for
+up to three. Shorter timeouts would do that too, but send more probes to members that may be overloaded.
+Together with the limits of the excuses, this bounds the stay of a dead member (docs/limits.md).
+
+Among fewer than K members, a slow minority can be most of one observer's subjects. There, late answers extend
+the timeouts only if they come from at least half of all members.
 """
 
 from __future__ import annotations

@@ -1,7 +1,12 @@
 """Flap damping: decides for how long the links of a repeatedly evicted process must work before it rejoins.
 
 The paper removes a faulty member once, because its members never rejoin. Ours do, so a lasting fault would
-otherwise change the view for ever.
+otherwise change the view for ever. The evicted process damps itself, and the cluster stores nothing about it.
+Each answer to its probes says whether the sender has seen noise or an outage, and how long that member waits
+for probes if the network is slow.
+
+A probation stops ``rejoin_timeout``: without damping the process would be a member. After an interruption,
+the first answer of a member starts the timeout anew, because the process would learn of its eviction then.
 """
 
 from __future__ import annotations
