@@ -47,7 +47,7 @@ CHECKS = {
     "macos": Check("make macos", 2),
     "slow": _cases(_CORE_TESTS, 25),
     "slow-runtime": _cases(_RUNTIME_TESTS, 15),
-    "bulk": _cases(_CORE_TESTS, 50, ' CASES="verify and bulk"'),
+    "bulk": _cases(f"{_CORE_TESTS} repo", 55, ' CASES="verify and bulk"'),
     "properties": Check("make verify-properties", 8),
     **{release: _compat("behaviour", 7, [release]) for release in reversed(list(COMMITS)[-2:])},
     "rolling": _compat("rolling", 8, list(COMMITS)[-2:]),
