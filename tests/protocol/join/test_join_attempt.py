@@ -151,7 +151,7 @@ def test_a_join_fails_only_when_every_seed_rejects_it() -> None:
 
 def test_a_joiner_that_cannot_be_reached_learns_by_which_observers() -> None:
     stage = ScriptedNetwork(settings=Settings.lan(join_timeout=8.0))
-    stage.form(4)
+    first, *_ = stage.form(4)
     outside, blind = at(9), {at(1), at(3)}
 
     def script(source: Endpoint, to: Endpoint, message: Message) -> Message | None:
@@ -161,7 +161,7 @@ def test_a_joiner_that_cannot_be_reached_learns_by_which_observers() -> None:
     joiner = stage.add(9, 0)
     assert stage.until(lambda: stage.told(joiner, JoinFailed), 10.0)
     told, _, reached = reason(stage.events[outside]).partition(", although it was reached by ")
-    assert sorted(reached.split(", ")) == [str(at(0)), str(at(2))]
+    assert set(reached.split(", ")) == set(map(str, set(first.configuration.subjects(outside)) - blind))
     assert f"{outside} was refused by its observers" in told
     assert told.endswith(" (its probes went unanswered)")
     named = {endpoint for endpoint in map(at, range(10)) if str(endpoint) in told.partition("observers")[2]}
