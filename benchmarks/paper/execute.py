@@ -60,7 +60,8 @@ def run_batch(batch: Batch, setup: Setup, here: Origin, progress: Progress) -> l
 async def _run_command(step: Step, log: Path) -> str | None:
     """Return the reason if the command failed."""
     timeout = _TIMEOUT_FACTOR * step.seconds + _SETUP
-    environment = os.environ | {DB: str(log.with_name(RESULTS))}
+    # rapid bench has the file among its options, and would warn that its members do not get the variable
+    environment = None if step.runs else os.environ | {DB: str(log.with_name(RESULTS))}
     with log.open("wb") as file:
         # in its own session, so that it receives one signal, from this process
         process = await asyncio.create_subprocess_exec(
