@@ -517,8 +517,9 @@ class Cluster(Lifetime):
         and async context managers, such as connections, are not. Other awaitables count as futures.
 
         A call waits up to 3 s for the previous future of the same member, or of ``batch``; other futures
-        delay the calls by 3 s in total, or until a member with a waiting call is removed. While a future of
-        ``joined`` is still running after 3 s, no call waits for the futures of ``joined``.
+        delay the calls by 3 s in total, or until a member with a waiting call is removed. While a future is
+        still running after 3 s, no call waits for others of its kind: those of ``joined``, those of
+        ``batch``, or the remaining ones of the same member.
 
         Closing this member stops the callbacks without calling ``removed``. A running callback gets one
         second to finish.

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Collection
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Any, TypeGuard
+from typing import Any, Literal, TypeGuard
 
 from rapid._base.concurrency.calling import attempt
 from rapid._base.concurrency.tasks import create_held_task
@@ -19,6 +19,8 @@ from rapid.views.view import View
 
 FUTURE_GRACE = 3.0
 """Seconds that ``watch`` waits for an awaitable other than a coroutine. It may last as long as its member."""
+
+_Group = Endpoint | Literal["joined"] | None
 
 
 def is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
@@ -37,8 +39,11 @@ class ReturnedFutures:
     A future is *settled* when it is done, or after ``FUTURE_GRACE``. A call is *due* while it waits its turn.
 
     A call waits until the previous future of its member, or of ``batch``, has settled; other futures share
-    one ``FUTURE_GRACE``, which ends early if a member with a due call is removed. While a future of
-    ``joined`` outlasts its grace, no call waits for a future of ``joined``, since each member may have one.
+    one ``FUTURE_GRACE``, which ends early if a member with a due call is removed.
+
+    While a future outlasts its grace, no call waits for a future of its *group*: these may all be long-lived,
+    and the waits would add up. The futures of ``joined`` form one group, those of ``batch`` another, and so
+    do the remaining ones of each member.
     """
 
     def __init__(self, feed: Feed) -> None:
@@ -48,11 +53,9 @@ class ReturnedFutures:
         """The view that the pending callbacks report. ``_before`` is the view before it."""
         self._waited = 0.0
         """The seconds spent waiting for returned futures since the callbacks last caught up."""
-        self._previous: dict[Endpoint | None, tuple[asyncio.Future[None], bool]] = {}
-        """Each member's unsettled future: a future for its settling, and whether ``joined`` returned it. The
-        key None stands for ``batch``."""
-        self._overdue: set[asyncio.Future[Any]] = set()
-        self._overdue_joins: set[asyncio.Future[Any]] = set()
+        self._previous: dict[Endpoint | None, tuple[asyncio.Future[None], _Group]] = {}
+        """Each member's unsettled future: a future for its settling, and its group. None is ``batch``."""
+        self._overdue: dict[_Group, set[asyncio.Future[Any]]] = {}
 
     def on_view(self, view: View) -> None:
         """Record the view that the next callbacks report."""
@@ -69,8 +72,8 @@ class ReturnedFutures:
         ``FUTURE_GRACE``.
         """
         if (previous := self._previous.get(_find_key(call))) is not None:
-            settled, is_join = previous
-            if not (is_join and self._overdue_joins):
+            settled, group = previous
+            if group not in self._overdue:
                 await asyncio.wait([settled])
 
     async def wait_after(self, call: Call, result: Awaitable[Any], due: Collection[Call]) -> None:
@@ -85,10 +88,11 @@ class ReturnedFutures:
             self._check(callback, future)
             return
         is_join = isinstance(argument, Member) and (self._before is None or argument not in self._before)
-        if is_join and self._overdue_joins:
-            self._keep(future, is_join)
+        group: _Group = "joined" if is_join else _find_key(call)
+        if group in self._overdue:
+            self._keep(future, group)
             return
-        ends = [self._follow(call, future, is_join)]
+        ends = [self._follow(call, future, group)]
         if self._waited >= FUTURE_GRACE:
             return
         if due:
@@ -102,18 +106,18 @@ class ReturnedFutures:
             for removal in ends[1:]:
                 removal.cancel()
 
-    def _follow(self, call: Call, future: asyncio.Future[Any], is_join: bool) -> asyncio.Future[None]:
+    def _follow(self, call: Call, future: asyncio.Future[Any], group: _Group) -> asyncio.Future[None]:
         """Return a future that completes when ``future`` is done, or after ``FUTURE_GRACE``."""
         callback, key, loop = call[0], _find_key(call), asyncio.get_running_loop()
         settled: asyncio.Future[None] = loop.create_future()
-        self._previous[key] = settled, is_join
+        self._previous[key] = settled, group
 
         def settle(_: object = None) -> None:
             if settled.done():
                 return
             timer.cancel()
             settled.set_result(None)
-            if self._previous.get(key) == (settled, is_join):
+            if self._previous.get(key) == (settled, group):
                 del self._previous[key]
             if future.done():
                 self._check(callback, future)
@@ -121,17 +125,24 @@ class ReturnedFutures:
             if not self._overdue:
                 remedy = "later calls go on; await the future in an async function, or do not return it"
                 report_slow_call(callback, FUTURE_GRACE, remedy)
-            self._keep(future, is_join)
+            self._keep(future, group)
 
         timer = loop.call_later(FUTURE_GRACE, settle)
         future.add_done_callback(settle)
         return settled
 
-    def _keep(self, future: asyncio.Future[Any], is_join: bool) -> None:
+    def _keep(self, future: asyncio.Future[Any], group: _Group) -> None:
         """Track a callback's unfinished future, for which later callbacks no longer wait, until it ends."""
-        for futures in (self._overdue, self._overdue_joins) if is_join else (self._overdue,):
+        futures = self._overdue.setdefault(group, set())
+
+        def forget(_: object) -> None:
+            futures.remove(future)
+            if not futures:
+                del self._overdue[group]
+
+        if future not in futures:
             futures.add(future)
-            future.add_done_callback(futures.discard)
+            future.add_done_callback(forget)
 
     def _check(self, callback: object, future: asyncio.Future[Any]) -> None:
         if not future.cancelled() and (error := future.exception()) is not None:

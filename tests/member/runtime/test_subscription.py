@@ -239,15 +239,41 @@ async def test_futures_of_one_member_or_of_batch_never_overlap_so_the_newest_vie
     assert steps == [(step, value) for value in range(8) for step in ("begun", "written")]
 
 
+@pytest.mark.parametrize("replaces", [False, True])
+@pytest.mark.parametrize("kind", ["updated", "batch"])
 @virtual
-async def test_a_future_holds_up_the_next_call_for_its_member_for_three_seconds_at_most(network):
-    member, times = await network.add(), []
-    member.watch(updated=lambda _: times.append(network.now) or asyncio.Future())
-    for value in "abc":
-        await member.update(metadata={"key": value})
-    await network.until(lambda: len(times) == 3)
-    assert [later - times[0] for later in times] == pytest.approx([0, 3, 6], abs=0.01)
+async def test_long_lived_futures_hold_up_the_calls_only_once(network, kind, replaces):
+    (watcher, other), times, running = await network.start(2), [], []
+
+    def start_polling(_):
+        if replaces and running:
+            running.pop().cancel()
+        running.append(asyncio.Future())
+        times.append(network.now)
+        return running[-1]
+
+    removed = []
+    watcher.watch(removed=removed.append, **{kind: start_polling})
+    for value in range(30):
+        await other.update(metadata={"key": str(value)})
+        await asyncio.sleep(0.5)
+    await other.leave()
+    await network.until(lambda: removed, timeout=1)
+    assert times[1] - times[0] == pytest.approx(3, abs=0.01)
     assert len(find_warnings(network, "delays all later calls")) == 1
+
+
+@virtual
+async def test_the_futures_of_a_member_are_in_order_again_once_its_lasting_one_has_ended(network):
+    member, lasting, steps = await network.add(), asyncio.Future(), []
+    member.watch(updated=lambda one: warm_up(steps, 2)(one) if lasting.done() else lasting)
+    await member.update(metadata={"a": "b"})
+    await network.until(lambda: find_warnings(network, "delays all later calls"))
+    lasting.set_result(None)
+    for value in "abcd":
+        await member.update(metadata={"key": value})
+    await network.until(lambda: len(steps) == 8)
+    assert [step for step, _ in steps] == ["begun", "warm"] * 4
 
 
 @pytest.mark.parametrize("batch", [None, lambda _: None])
