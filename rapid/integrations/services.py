@@ -22,7 +22,7 @@ def service_address(member: Member, key: str) -> Endpoint | None:
         found = Endpoint.parse(text) if ":" in text else Endpoint.checked(member.endpoint.host, int(text))
     except ValueError:
         return None
-    if _is_wildcard(found.host):  # a connection to it would reach the caller's host
+    if _needs_own_host(member, found.host):
         found = Endpoint(member.endpoint.host, found.port)
     return found if found.port else None
 
@@ -30,7 +30,7 @@ def service_address(member: Member, key: str) -> Endpoint | None:
 def service_url(member: Member, key: str) -> str:
     """Return the URL under ``key``, or "". A wildcard in it is replaced by the member's own host."""
     url, own = member.metadata.get(key, ""), member.endpoint.host
-    if not _is_wildcard(find_url_host(url)):
+    if not _needs_own_host(member, find_url_host(url)):
         return url
     return _URL_HOST.sub(lambda _: f"[{own}]" if ":" in own else own, url, count=1)
 
@@ -61,8 +61,16 @@ class LoopbackCheck:
             )
 
 
-def _is_wildcard(host: str) -> bool:
-    return (address := _parse(host)) is not None and address.is_unspecified
+def _needs_own_host(member: Member, host: str) -> bool:
+    """Return whether a published host is a wildcard that the member's own host should replace.
+
+    A server may listen only in its wildcard's address family, as asyncio's do. So the wildcard of a member on
+    another family's loopback stays: it leads to the caller's host, which is the member's too.
+    """
+    if (address := _parse(host)) is None or not address.is_unspecified:
+        return False
+    own = member.endpoint.host
+    return not _is_loopback(own) or isinstance(_parse(own), type(address))
 
 
 def _is_loopback(host: str) -> bool:

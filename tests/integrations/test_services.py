@@ -4,7 +4,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid import Endpoint, Member, NodeId
-from rapid.integrations.grpc_channel import FollowingChannel
+from rapid.integrations.grpc_channel import FollowingChannel, target
 from rapid.integrations.services import LoopbackCheck, service_url
 from rapid.testing import virtual
 from tests.features.work.test_leftovers import find_warnings
@@ -27,6 +27,18 @@ def member(host, **metadata):
 )
 def test_a_wildcard_in_a_url_means_the_members_host(host, published, meant):
     assert service_url(member(host, url=published), "url") == meant
+
+
+@pytest.mark.parametrize(
+    ("home", "published"), [("127.0.0.1", "[::]:80"), ("::1", "0.0.0.0:80"), ("localhost", "[::]:80")]
+)
+def test_a_member_on_loopback_keeps_a_wildcard_of_another_family(home, published):
+    local = member(home, grpc=published, url=f"http://{published}")
+    assert (target(local, "grpc"), service_url(local, "url")) == (published, f"http://{published}")
+
+
+def test_a_member_on_loopback_replaces_a_wildcard_of_its_own_family():
+    assert target(member("127.0.0.2", grpc="0.0.0.0:80"), "grpc") == "127.0.0.2:80"
 
 
 @pytest.mark.parametrize(
