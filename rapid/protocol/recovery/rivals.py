@@ -130,9 +130,15 @@ class Rivals:
             self._context.probe_address(contact)
 
     def add_contact(self, contact: Endpoint, cluster_id: ClusterId, now: float) -> None:
-        """Also probe the member that a rival has named, so that the two stay in touch if their seed stops."""
-        if (record := self._records.get(cluster_id)) is not None and now < record.related_until:
-            self._search.watch(contact, record.related_until, now)
+        """Also probe the member that a rival has named, so that the two stay in touch if their seed stops.
+
+        It is watched only once it has answered for that rival. It may be dead, and another service at its
+        address would take the probe of a watcher as a sign that the two clusters are related.
+        """
+        record = self._records.get(cluster_id)
+        is_new = contact != self._context.me and not self._search.is_watching(contact, now)
+        if is_new and record is not None and now < record.related_until:
+            self._context.probe_without_position(contact)
 
     def destination(self, now: float) -> Endpoint | None:
         """Return a member of the rival to which this member is about to move, or None."""

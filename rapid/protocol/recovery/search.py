@@ -87,6 +87,10 @@ class Search:
             self._contacts[contact] = until
             self.schedule(now)
 
+    def is_watching(self, contact: Endpoint, now: float) -> bool:
+        """Return whether :meth:`watch` still applies to this address."""
+        return now < self._contacts.get(contact, -inf)
+
     def add_stragglers(self, addresses: Iterable[Endpoint], now: float) -> None:
         self.stragglers |= dict.fromkeys(address for address in addresses if address != self._context.me)
         self._stragglers_until, self._straggler_at = now + STRAGGLER_TIME, now + self._slow_pause()

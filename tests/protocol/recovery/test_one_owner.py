@@ -327,3 +327,20 @@ def test_two_clusters_stay_in_touch_while_their_contacts_leave_one_by_one():
         service.world.leave(member)
         run_with_one_owner(service, 6.0)
     assert service.world.run_until(service.works, 20.0)
+
+
+@pytest.mark.parametrize("durable", [False, True])
+def test_a_named_member_whose_address_has_gone_to_another_service_does_not_lead_there(durable):
+    world = World(0)
+    members = [world.add(f"m{one}:7400", seeds=["m2:7400"], durable=durable and one != 2) for one in range(5)]
+    others = [world.add(f"x{one}:7400", seeds=["x0:7400"], service=1) for one in range(2)]
+    world.start()
+    world.run(40.0)
+    world.crash(members[:3], silent=True)  # the survivors have no quorum, so their view keeps the dead
+    others.append(world.reassign(members[0], seeds=["x0:7400"], service=1))
+    world.start(others[-1])
+    world.run(20.0)
+    world.start(members[2])
+    world.run(30.0)
+    assert set(world.view_of(others[0]).endpoints) == set(others)
+    assert world.view_of(members[2]).cluster_id != world.view_of(others[0]).cluster_id
