@@ -20,6 +20,9 @@ from rapid.views.view import View
 FUTURE_GRACE = 3.0
 """Seconds that ``watch`` waits for an awaitable other than a coroutine. It may last as long as its member."""
 
+EXPIRED_WAITS = 2
+"""The waits in vain after which futures count as long-lived. A single one may be a write that hangs."""
+
 _Group = Endpoint | Literal["joined"] | None
 
 
@@ -43,7 +46,8 @@ class ReturnedFutures:
 
     While a future outlasts its grace, no call waits for a future of its *group*: these may all be long-lived,
     and the waits would add up. The futures of ``joined`` form one group, those of ``batch`` another, and so
-    do the remaining ones of each member.
+    do the remaining ones of each member. The waits for different groups would add up too. So after
+    ``EXPIRED_WAITS``, any overdue future lifts the wait for the previous one, until the calls have caught up.
     """
 
     def __init__(self, feed: Feed) -> None:
@@ -53,6 +57,8 @@ class ReturnedFutures:
         """The view that the pending callbacks report. ``_before`` is the view before it."""
         self._waited = 0.0
         """The seconds spent waiting for returned futures since the callbacks last caught up."""
+        self._expired = 0
+        """The number of calls that have waited in vain for the previous future since then."""
         self._previous: dict[Endpoint | None, tuple[asyncio.Future[None], _Group]] = {}
         """Each member's unsettled future: a future for its settling, and its group. None is ``batch``."""
         self._overdue: dict[_Group, set[asyncio.Future[Any]]] = {}
@@ -63,7 +69,7 @@ class ReturnedFutures:
 
     def on_caught_up(self) -> None:
         """Reset the time spent waiting for callbacks' futures, because all changes have been delivered."""
-        self._waited = 0.0
+        self._waited, self._expired = 0.0, 0
 
     async def wait_before(self, call: Call) -> None:
         """Delay a ``watch`` callback until the previous callback's future for the same member is done.
@@ -71,10 +77,13 @@ class ReturnedFutures:
         A ``batch`` callback waits for the previous ``batch`` instead. A future is not awaited beyond
         ``FUTURE_GRACE``.
         """
+        if self._overdue and self._expired >= EXPIRED_WAITS:
+            return
         if (previous := self._previous.get(_find_key(call))) is not None:
             settled, group = previous
             if group not in self._overdue:
                 await asyncio.wait([settled])
+                self._expired += group in self._overdue
 
     async def wait_after(self, call: Call, result: Awaitable[Any], due: Collection[Call]) -> None:
         """Wait for the awaitable that a ``watch`` callback has returned, before the next callback runs.

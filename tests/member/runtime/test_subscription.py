@@ -264,6 +264,26 @@ async def test_long_lived_futures_hold_up_the_calls_only_once(network, kind, rep
 
 
 @virtual
+async def test_the_waits_for_long_lived_futures_do_not_add_up_in_a_rollout(network):
+    (watcher, *others), running = await network.start(8), {}
+
+    def start_polling(member):
+        if member.endpoint in running:
+            running[member.endpoint].cancel()
+        running[member.endpoint] = asyncio.Future()
+        return running[member.endpoint]
+
+    watcher.watch(
+        joined=start_polling, updated=start_polling, removed=lambda one: running.pop(one.endpoint).cancel()
+    )
+    await asyncio.sleep(10)
+    for other in others:
+        await other.update(metadata={"draining": "yes"})
+        await other.leave()
+    await network.until(lambda: len(running) == 1, timeout=9)
+
+
+@virtual
 async def test_the_futures_of_a_member_are_in_order_again_once_its_lasting_one_has_ended(network):
     member, lasting, steps = await network.add(), asyncio.Future(), []
     member.watch(updated=lambda one: warm_up(steps, 2)(one) if lasting.done() else lasting)
