@@ -45,12 +45,12 @@ def _describe(cell: Cell, name: str) -> str:
 
 def _compare(pair: Pair, name: str) -> str:
     """Return a sentence that compares the medians of the quantity ``name`` in two series of runs."""
-    if not all(pair.read(name)):
+    if not all(cell.column(name) for cell in pair):
         return _compare_unfinished(pair, name)
-    if median(pair.read(name)[0]) > median(pair.read(name)[1]):
-        pair = Pair(pair.after, pair.before)
+    # the medians are those of the tables, although the verdict may need the disturbed runs too
+    pair = Pair(*sorted(pair, key=lambda cell: median(cell.column(name))))
     low, high = (cell.name for cell in pair)
-    lower, higher = map(median, pair.read(name))
+    lower, higher = (median(cell.column(name)) for cell in pair)
     below, above = format_number(lower), format_number(higher)
     if not _is_time(name):
         text = f"{high} had {above} and {low} had {below} ({find_title(name)})"

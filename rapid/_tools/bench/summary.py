@@ -8,6 +8,7 @@ from operator import truediv
 from statistics import median
 
 from rapid._tools.bench.comparison import Pair, find_headline
+from rapid._tools.bench.ratio import format_change
 from rapid._tools.bench.sections import Cell, Conditions, Section, tell_apart
 from rapid._tools.bench.tables import NOTHING, find_title, format_number, spread
 
@@ -18,8 +19,8 @@ HEADER = (
 INTRODUCTION = (
     "The best system of each experiment and size has the smallest share of failed runs, and then the smallest"
     " median. The next system is compared with the best: the difference is that of their medians, and the"
-    " ratio that of their geometric means. Where the runs cannot tell them apart, their order may be chance."
-    " Simulated systems are not ranked."
+    " ratio that of their geometric means, with the disturbed runs if too few would remain without them."
+    " Where the runs cannot tell them apart, their order may be chance. Simulated systems are not ranked."
 )
 
 
@@ -72,4 +73,6 @@ def _lead(ranked: Sequence[Cell], name: str, failures: Mapping[Cell, tuple[int, 
     if len(ranked) < 2:
         yield from [""] * (7 - 2 * len(ranked))
     else:
-        yield from Pair(ranked[0], ranked[1]).compare(name)
+        best, second = ranked[:2]
+        _, ratio, verdict = Pair(best, second).compare(name)
+        yield from (format_change(best.column(name), second.column(name)), ratio, verdict)

@@ -138,3 +138,12 @@ def test_the_page_has_the_plots_and_sentences_before_any_table(store, session, t
     assert "&lt;memberlist&gt; took at least 16 times as long" in top
     assert "<memberlist>" not in page.read_text()
     assert "at least 16 times as long" in tables.read_text().partition("|")[0]
+
+
+def test_sentence_and_summary_quote_the_medians_of_the_tables_beside_disturbed_runs(store, session):
+    for number, (seconds, others) in enumerate([(1, 0), (4, 8), (4, 8)]):
+        timed_bootstrap(store, session, seconds, system="rapid", number=number, others=others)
+    finish(store, session, "kinship", 1.9, 2, 2.1)
+    (sentence,), (_, (row,)) = tell(store), summary(read(store))
+    assert "kinship took 2.0 times as long as rapid (2 s against 1 s)" in sentence
+    assert (row[5], row[7], row[8]) == ("1", "2 (1.90 to 2.10)", "+100 %")
