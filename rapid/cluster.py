@@ -519,7 +519,8 @@ class Cluster(Lifetime):
         A call waits up to 3 s for the previous future of the same member, or of ``batch``; other futures
         delay the calls by 3 s in total, or until a member with a waiting call is removed. While a future is
         still running after 3 s, no call waits for others of its kind: those of ``joined``, those of
-        ``batch``, or the remaining ones of the same member.
+        ``batch``, or the remaining ones of the same member. After two waits in vain that applies to all
+        kinds, until the calls have caught up.
 
         Closing this member stops the callbacks without calling ``removed``. A running callback gets one
         second to finish.
