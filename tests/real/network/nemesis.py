@@ -28,18 +28,24 @@ ORDINARY_ENDS = {0, worker.GAVE_UP, -signal.SIGKILL, -signal.SIGTERM}
 
 
 class Nemesis:
+    program = worker.__file__
+
     def __init__(self, setup, seed, network, workers, source):
         self._setup = setup
         self._random = Random(f"{setup} {seed}")
         self._network = network
+        self._hosts = range(len(network.hosts))
         self._workers = workers
         self._source = source
         self._losses = {}
 
+    def list_faults(self):
+        faults = [self.kill, self.stop, self.restart, self.restart, self.partition, self.lose_one_way]
+        return faults + [self.restart_behind_partition] * 2 + [self.restart_in_turn]
+
     def run(self, seconds):
         """Alternate bursts of faults with recoveries. Stop at the first recovery that fails."""
-        faults = [self.kill, self.stop, self.restart, self.restart, self.partition, self.lose_one_way]
-        faults += [self.restart_behind_partition] * 2 + [self.restart_in_turn]
+        faults = self.list_faults()
         repairs = [self.start, self.resume, self.heal]
         if not self.recover(whole=True):
             return
@@ -62,7 +68,7 @@ class Nemesis:
 
     def restart(self):
         """Restart some processes at once. The first seed is often among them, since it founds clusters."""
-        hosts = set(self._some(HOSTS)) | ({0} if self._random.random() < 0.4 else set())
+        hosts = set(self._some(self._hosts)) | ({0} if self._random.random() < 0.4 else set())
         running = self._workers.running
         if self._random.random() < 0.5:
             ending = hosts & running.keys() - self._workers.stopped
@@ -76,11 +82,11 @@ class Nemesis:
             self._start(host)
 
     def partition(self):
-        self._cut_off(self._random.sample(HOSTS, self._random.randint(1, 2)))
+        self._cut_off(self._random.sample(self._hosts, self._random.randint(1, 2)))
 
     def restart_behind_partition(self):
         """Hide the first seed while it restarts, for long enough that it may found a second cluster."""
-        hidden = [0, *self._random.sample(HOSTS[1:], self._random.randint(0, 2))]
+        hidden = [0, *self._random.sample(self._hosts[1:], self._random.randint(0, 2))]
         self._cut_off(hidden)
         for host in hidden:
             if host in self._workers.running:
@@ -91,25 +97,25 @@ class Nemesis:
 
     def restart_in_turn(self):
         """Kill all processes one after the other, so that some are evicted, and start them in any order."""
-        for host in self._random.sample(HOSTS, len(HOSTS)):
+        for host in self._random.sample(self._hosts, len(self._hosts)):
             if host in self._workers.running:
                 self._workers.kill(host)
                 self._workers.wait(self._random.uniform(0, 4))
-        for host in self._random.sample(HOSTS, len(HOSTS)):
+        for host in self._random.sample(self._hosts, len(self._hosts)):
             self._start(host)
             self._workers.wait(self._random.uniform(0, 4))
 
     def _cut_off(self, some):
-        pairs = [(a, b) for a in some for b in HOSTS if b not in some]
+        pairs = [(a, b) for a in some for b in self._hosts if b not in some]
         self._set_losses(dict.fromkeys([*pairs, *((b, a) for a, b in pairs)], 100))
 
     def lose_one_way(self):
-        host, *others = self._random.sample(HOSTS, self._random.randint(2, len(HOSTS)))
+        host, *others = self._random.sample(self._hosts, self._random.randint(2, len(self._hosts)))
         direction, percent = self._random.choice([1, -1]), self._random.choice([30, 100, 100])
         self._set_losses({(host, other)[::direction]: percent for other in others} | self._losses)
 
     def start(self):
-        for host in self._some(set(HOSTS) - self._workers.running.keys()):
+        for host in self._some(set(self._hosts) - self._workers.running.keys()):
             self._start(host)
 
     def resume(self):
@@ -129,7 +135,7 @@ class Nemesis:
 
         def recovered():
             # as a supervisor does
-            for host in set(HOSTS) - workers.running.keys():
+            for host in set(self._hosts) - workers.running.keys():
                 self._start(host)
             # steps from before the repair prove nothing
             return time.monotonic() > began + 3 and workers.at_work() and (workers.agree() or not whole)
@@ -156,14 +162,14 @@ class Nemesis:
 
     def _some(self, hosts):
         count = self._random.choice([1, 1, 1, 2, 2, 3, 4, 5])
-        return [host for host in self._random.sample(HOSTS, len(HOSTS)) if host in hosts][:count]
+        return [host for host in self._random.sample(self._hosts, len(self._hosts)) if host in hosts][:count]
 
     def _start(self, host):
         addresses = [f"{each.address}:{PORT}" for each in self._network.hosts]
         options = {"listen": addresses[host], "seeds": addresses[: SEEDS[self._setup]]}
         if self._setup == "state":
             options["state"] = str(self._workers.folder / f"state-{host}.sqlite")
-        self._workers.start(host, options, self._source, self._network.hosts[host].command)
+        self._workers.start(host, options, self._source, self._network.hosts[host].command, self.program)
 
     def _set_losses(self, losses):
         hosts = self._network.hosts
@@ -186,7 +192,7 @@ def run(setup, seed, seconds, folder, source):
         workers.record("end")
 
 
-def report(folder):
+def report(folder, find_further_problems=lambda entries: []):
     """Print the verdict on the logs in a folder, and return whether they show no fault."""
     entries = Log(folder).entries()
 
@@ -201,11 +207,13 @@ def report(folder):
         for e in of("exit")
         if e["status"] not in ORDINARY_ENDS
     ]
+    problems += find_further_problems(entries)
     if not of("end"):
         problems.append("the run was interrupted")
     terms = [term for terms in oracle.find_terms(entries).values() for term in terms]
     seconds = entries[-1]["t"] - entries[0]["t"]
-    busy = sum(term.last - term.first for term in terms) / len(worker.ITEMS) / seconds
+    busy = sum(term.last - term.first for term in terms if term.item in worker.ITEMS)
+    busy /= len(worker.ITEMS) * seconds
     faults = len(of("kill", "terminate", "stop")) + sum(bool(e["losses"]) for e in of("links"))
     recoveries = [entry["seconds"] for entry in of("recovered")]
     print(

@@ -11,6 +11,7 @@ import os
 import signal
 import sys
 import time
+from contextlib import nullcontext
 from pathlib import Path
 
 import rapid
@@ -42,7 +43,7 @@ async def work(item, token):
         await asyncio.sleep(PAUSE)
 
 
-async def main(options):
+async def main(options, further_work=lambda cluster: nullcontext()):
     def changed(change):
         if isinstance(change, rapid.ViewChange | rapid.ViewGap):
             view = change.view
@@ -63,17 +64,22 @@ async def main(options):
         cluster,
         rapid.shards(cluster, SHARDS, work),
         rapid.singleton(cluster, lambda token: work(SINGLETON, token), exclusive=True),
+        further_work(cluster),
     ):
         ending = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, ending.set)
         await ending.wait()
 
 
-if __name__ == "__main__":
+def run(program):
     logging.basicConfig(level=logging.INFO, format="%(clock).3f %(levelname)s %(message)s")
     logging.root.handlers[0].addFilter(add_clock)
     try:
-        asyncio.run(main(json.loads(sys.argv[1])))
+        asyncio.run(program(json.loads(sys.argv[1])))
     except rapid.JoinError as error:
         record("gave up", text=str(error))
         sys.exit(GAVE_UP)
+
+
+if __name__ == "__main__":
+    run(main)

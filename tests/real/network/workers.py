@@ -111,7 +111,7 @@ class Workers:
         """Return for each item the processes that have made a step on it since that time."""
         found = {item: set() for item in worker.ITEMS}
         for (process, item), at in self.log.last_steps.items():
-            if at >= since:
+            if at >= since and item in found:
                 found[item].add(process)
         return found
 

@@ -1,0 +1,145 @@
+"""Nine real processes use TLS, shards, a lock, a schedule and messages for hours. Needs root on Linux.
+
+The faults are kills, pauses, rolling restarts and a flapping link. Besides the nemesis's checks, no tick may
+run twice, no message may be repeated or lost in silence, and all features must resume after the faults. Three
+processes run throughout: their memory, descriptors and threads must level off.
+"""
+
+import argparse
+import os
+import secrets
+import signal
+import sys
+import time
+from collections import Counter, defaultdict
+from pathlib import Path
+from random import Random
+from statistics import median
+
+from rapid._tools.bench.network import Network, obstacle
+
+from . import soak_worker
+from .nemesis import RECOVERY, Nemesis, report
+from .soak_worker import FRESH, LOCK
+from .workers import ROOT, Workers
+
+HOSTS = range(9)
+MORTAL, LASTING = HOSTS[:6], HOSTS[6:]
+GROWTH = {"kB": 1.05, "descriptors": 1, "threads": 1}
+"""The median of a process's last quarter may be at most this factor above the peak of its second quarter."""
+FEWEST_SAMPLES = 5
+"""In each quarter. There is one after each recovery, about every minute."""
+LONGEST_DAMPING = 300
+
+
+class SoakWorkers(Workers):
+    def at_work(self):
+        """Whether the lock and the schedule work too, and the owners of items hear each other's messages."""
+        newest, since = self.log.newest, time.monotonic() - FRESH
+        names = [name for name, _ in self.running.values()]
+        owners = set().union(*self.owners(since).values())
+        senders = {newest[owner, "bound"]["endpoint"] for owner in owners}
+        return (
+            super().at_work()
+            and any(self.log.last_steps.get((name, LOCK), 0) > since for name in names)
+            and any(newest.get((name, "tick"), {"t": 0})["t"] > since for name in names)
+            and all(senders <= set(newest.get((one, "heard"), {}).get("senders", ())) for one in owners)
+        )
+
+    def record_usage(self):
+        for name, process in (self.running[host] for host in LASTING if host in self.running):
+            proc = Path(f"/proc/{process.pid}")
+            status = dict(line.split(":", 1) for line in (proc / "status").read_text().splitlines())
+            memory, threads = int(status["VmRSS"].split()[0]), int(status["Threads"])
+            descriptors = len(os.listdir(proc / "fd"))
+            self.record("usage", process=name, kB=memory, descriptors=descriptors, threads=threads)
+
+
+class Soak(Nemesis):
+    program = soak_worker.__file__
+
+    def list_faults(self):
+        return [self.kill, self.kill, self.stop, self.stop, self.flap, self.flap, self.roll]
+
+    def kill(self):
+        for host in self._some(self._workers.running.keys() & set(MORTAL)):
+            self._workers.kill(host)
+
+    def flap(self):
+        host, direction = self._random.choice(HOSTS), self._random.choice([1, -1])
+        for _ in range(self._random.randint(2, 5)):
+            self._set_losses({(host, other)[::direction]: 100 for other in HOSTS if other != host})
+            self._workers.wait(self._random.uniform(1, 8))
+            self.heal()
+            self._workers.wait(self._random.uniform(1, 8))
+
+    def roll(self):
+        workers = self._workers
+        for host in MORTAL:
+            if host in workers.running.keys() - workers.stopped:
+                workers.terminate(host)
+                if not workers.wait(30, lambda host=host: host not in workers.running):
+                    workers.kill(host)  # as a supervisor does
+                self._start(host)
+                name = workers.running[host][0]
+                workers.wait(15, lambda name=name: (name, "heard") in workers.log.newest)
+
+    def recover(self, whole=False):
+        has_recovered = super().recover(whole)
+        self._workers.record_usage()
+        return has_recovered
+
+
+def find_problems(entries):
+    ticks = Counter(entry["due"] for entry in entries if entry["kind"] == "tick")
+    yield from (f"the tick {due} ran {count} times" for due, count in ticks.items() if count > 1)
+    yield from (f"{e['process']}: {e['text']} at {e['t']:.2f}" for e in entries if e["kind"] == "disorder")
+    yield from ("some process did not return to the view" for e in entries if e["kind"] == "apart")
+    samples = defaultdict(list)
+    for entry in entries:
+        if entry["kind"] == "usage":
+            samples[entry["process"]].append(entry)
+    if len(samples) != len(LASTING):
+        yield f"{len(samples)} processes ran on the {len(LASTING)} lasting hosts"
+    for process, own in samples.items():
+        if (quarter := len(own) // 4) < FEWEST_SAMPLES:
+            yield f"{process} has too few samples for a trend"
+            continue
+        for name, factor in GROWTH.items():
+            values = [sample[name] for sample in own]
+            early, late = max(values[quarter : 2 * quarter]), median(values[-quarter:])
+            print(f"{process}: {name}: first {values[0]}, then up to {early}, at last {late:g}")
+            if late > factor * early:
+                yield f"{process} grew from {early} to {late:g} {name}"
+
+
+def run(seed, seconds, folder):
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
+    os.environ["RAPID_SECRET"] = secrets.token_urlsafe(32)
+    with Network(len(HOSTS)) as network, SoakWorkers(folder) as workers:
+        workers.record("setup", name="state", seed=seed)
+        Soak("state", seed, network, workers, ROOT).run(seconds)
+        if not workers.wait(LONGEST_DAMPING + RECOVERY, workers.agree):
+            workers.record("apart")
+        workers.record("end")
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.real.network.soak", description=__doc__)
+    add = parser.add_argument
+    add("--seconds", type=float, default=7200, help="how long the faults last (default: 7200)")
+    add("--seed", type=int, default=Random().randrange(10**6), help="of the faults (default: a new one)")
+    add("--judge", type=Path, metavar="FOLDER", help="only judge the logs of an earlier run")
+    options = parser.parse_args()
+    folder = options.judge
+    if not folder:
+        if reason := obstacle():
+            parser.error(f"cannot create a network: {reason}")
+        folder = ROOT / "build" / "soak" / f"{time.strftime('%Y%m%d-%H%M%S')}-{options.seed}"
+        print(f"seed {options.seed}, {options.seconds:g} s, logs in {folder}", flush=True)
+        run(options.seed, options.seconds, folder)
+    return 0 if report(folder, find_problems) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
