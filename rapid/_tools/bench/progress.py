@@ -52,16 +52,21 @@ class Progress:
         self._what = what
         if self._bars is not None:
             self._bars.update(self._all, description=what)
-        self.step("", 0, 1)
+            self.step("", 0, 1)
+        else:
+            self._print(what)
 
     def step(self, what: str, done: float, total: float) -> None:
         """Update the progress of the current step."""
         if self._bars is not None:
             self._bars.update(self._step, description=what, completed=done, total=total)
-        elif time.monotonic() - self._last >= QUIET:
+        else:
+            self._print(f"{self._what}: {what} {done:.0f} of {total:.0f}")
+
+    def _print(self, text: str) -> None:
+        if time.monotonic() - self._last >= QUIET:
             self._last = time.monotonic()
-            of_runs = f"{self._done + 1} of {self._runs}"
-            show(f"{of_runs}: {self._what}: {what} {done:.0f} of {total:.0f}", sys.stderr)
+            show(f"{self._done + 1} of {self._runs}: {text}", sys.stderr)
 
     def end(self, line: str = "") -> None:
         """End the current run, and print the line, if any, on standard output."""
