@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Coroutine
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
 from math import inf
 from typing import Any, TypeVar, cast
 
@@ -69,3 +69,23 @@ async def wait_despite_cancellation(future: Future[Any], seconds: float) -> None
             await asyncio.wait([waiting], timeout=deadline - now())
             break
     waiting.cancel()  # otherwise asyncio would log its error
+
+
+@asynccontextmanager
+async def limit_running_time(seconds: float, steps: int = 10) -> AsyncIterator[None]:
+    """Like ``asyncio.timeout``, but count in steps, so that a suspension or a blocked loop uses only one."""
+    loop = asyncio.get_running_loop()
+
+    def count(left: int) -> None:
+        nonlocal timer
+        if left:
+            timer = loop.call_later(seconds / steps, count, left - 1)
+        else:
+            limit.reschedule(loop.time())
+
+    async with asyncio.timeout(None) as limit:
+        timer = loop.call_later(seconds / steps, count, steps - 1)
+        try:
+            yield
+        finally:
+            timer.cancel()

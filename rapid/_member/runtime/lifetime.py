@@ -11,7 +11,7 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self
 
-from rapid._base.concurrency.tasks import shield_from_anyio, wait_despite_cancellation
+from rapid._base.concurrency.tasks import limit_running_time, shield_from_anyio, wait_despite_cancellation
 from rapid._base.log import flushed, log
 from rapid._base.log_thread import FLUSH_TIMEOUT
 from rapid._member.runtime import sigterm
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 JOIN_REPORT_TIMEOUT = 5.0
 """Seconds to wait for the node's report that joining has failed, in addition to its own timeout."""
 BIND_TIMEOUT = 30.0
-"""Seconds that binding the address may take, which includes resolving a name."""
+"""Seconds that binding the address may take, which includes resolving a name, but no pause of the caller."""
 CLOSE_TIMEOUT = 5.0
 """Seconds that a member may take to free its port."""
 LAST_STEPS = 0.1
@@ -158,7 +158,7 @@ class Lifetime:
             raise StateError("a Cluster can be bound only once; create a new one")
         self._binding = True
         try:
-            async with asyncio.timeout(BIND_TIMEOUT):
+            async with limit_running_time(BIND_TIMEOUT):
                 async with loaded("rapid._member.runtime.member_run"):
                     run = self._run = self._create_run()
                 self._services.attach(run)

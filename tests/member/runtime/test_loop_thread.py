@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import sys
 import threading
@@ -13,6 +14,7 @@ from structlog.testing import capture_logs
 from rapid import BindError, Cluster, Settings, StateError
 from rapid._member.runtime import loop_thread as module
 from rapid._member.runtime.loop_thread import EXIT_CONTAINED, THREAD_LOST
+from rapid.testing import virtual
 from tests.support.internals import loop_of
 from tests.support.processes import run_python
 from tests.support.waiting import until
@@ -193,3 +195,27 @@ async def test_a_start_does_not_wait_for_ever_for_a_thread_that_is_blocked(
         with pytest.raises(BindError, match="overloaded.*blocks the library's thread"):
             await Cluster(ANY, settings=LOCAL).start()
         blocked.set()
+
+
+@pytest.mark.parametrize("is_suspended", [True, False], ids=["suspended", "blocked"])
+@virtual
+async def test_a_long_pause_of_the_caller_is_not_taken_for_a_blocked_thread(network, is_suspended):
+    address = network.address()
+
+    async def bind():
+        cluster = Cluster(address)
+        binding = asyncio.create_task(cluster.bind())
+        await asyncio.sleep(0)
+        if is_suspended:
+            network.suspend(address)
+        else:
+            network.block(address, 100)
+        endpoint = await binding
+        await cluster.close()
+        return endpoint
+
+    task = network.spawn(address, bind())
+    await asyncio.sleep(90)
+    assert not task.done()
+    network.resume(address)
+    assert str(await task) == address
