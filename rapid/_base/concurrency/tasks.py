@@ -75,6 +75,7 @@ async def wait_despite_cancellation(future: Future[Any], seconds: float) -> None
 async def limit_running_time(seconds: float, steps: int = 10) -> AsyncIterator[None]:
     """Like ``asyncio.timeout``, but count in steps, so that a suspension or a blocked loop uses only one."""
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def count(left: int) -> None:
         nonlocal timer
