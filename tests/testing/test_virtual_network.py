@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
 import socket
 import sys
@@ -326,6 +327,22 @@ def test_a_failure_has_the_seed_and_the_timeline() -> None:
     assert "test crash m2" in note
     assert any("m3" in line and "failed=m2" in line for line in note.splitlines())
     assert "250." not in note
+
+
+def test_a_subscription_from_the_last_instant_of_a_process_causes_no_warning(recwarn):
+    async def main(network):
+        [member] = await network.start(1)
+
+        async def subscribe():
+            member.subscribe(lambda change: None)
+            await network.crash(member)
+
+        network.spawn(member, subscribe())
+        await asyncio.sleep(60)
+
+    VirtualNetwork().run(main)
+    gc.collect()
+    assert not [str(warning.message) for warning in recwarn]
 
 
 def test_no_clean_up_is_left_for_the_garbage_collector() -> None:

@@ -146,6 +146,11 @@ def _clear_away(loop: Loop, processes: Sequence[Process]) -> None:
     while left := [process for process in processes if process.tasks]:
         for process in left:
             process.unwind()
+    # no process knows a task that was constructed directly, as a subscription's idle task is
+    for task in asyncio.all_tasks(loop):
+        coroutine = task.get_coro()
+        if inspect.iscoroutine(coroutine) and inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+            coroutine.close()
     loop.scheduler.clear()
 
 
