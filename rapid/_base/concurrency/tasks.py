@@ -72,20 +72,20 @@ async def wait_despite_cancellation(future: Future[Any], seconds: float) -> None
 
 
 @asynccontextmanager
-async def limit_running_time(seconds: float, steps: int = 10) -> AsyncIterator[None]:
-    """Like ``asyncio.timeout``, but count in steps, so that a suspension or a blocked loop uses only one."""
+async def limit_running_time(seconds: float) -> AsyncIterator[None]:
+    """Like ``asyncio.timeout``, but count in tenths, so that a suspension or a blocked loop uses only one."""
     loop = asyncio.get_running_loop()
     timer: asyncio.TimerHandle
 
     def count(left: int) -> None:
         nonlocal timer
         if left:
-            timer = loop.call_later(seconds / steps, count, left - 1)
+            timer = loop.call_later(seconds / 10, count, left - 1)
         else:
             limit.reschedule(loop.time())
 
     async with asyncio.timeout(None) as limit:
-        timer = loop.call_later(seconds / steps, count, steps - 1)
+        timer = loop.call_later(seconds / 10, count, 9)
         try:
             yield
         finally:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 JOIN_REPORT_TIMEOUT = 5.0
 """Seconds to wait for the node's report that joining has failed, in addition to its own timeout."""
 BIND_TIMEOUT = 30.0
-"""Seconds that binding the address may take, which includes resolving a name, but no pause of the caller."""
+"""Seconds that binding the address may take, with resolving a name. A pause counts as a tenth at most."""
 CLOSE_TIMEOUT = 5.0
 """Seconds that a member may take to free its port."""
 LAST_STEPS = 0.1
