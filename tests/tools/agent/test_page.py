@@ -21,7 +21,7 @@ from rapid.overlay.member import Endpoint, Member
 from rapid.views.view import Evicted, QuorumLost, RejoinDelayed
 from tests.support.ports import free_port
 from tests.support.processes import started
-from tests.support.waiting import until
+from tests.support.waiting import WITHIN, until
 
 from .stub import CLUSTER, Stub, at, block, member
 from .test_embedded import join, mounted
@@ -71,6 +71,7 @@ async def shown(
 async def opened(url: str, scheme: Literal["light", "dark"] = "light") -> AsyncIterator[Page]:
     """A page, open in a browser; errors of its script fail the test."""
     problems: list[str] = []
+    playwright.expect.set_options(timeout=WITHIN * 1000)  # a busy machine exceeds the default of 5 s
     # chromium has no sandbox for root
     arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
     async with playwright.async_playwright() as play:
@@ -576,7 +577,7 @@ async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_
         page.on("request", lambda request: requested.append(request.url))
         await text(page, "#state", "Healthy")
         await playwright.expect(tile(page, a.endpoint)).to_contain_text(f"{markup}={markup}")
-        await playwright.expect(tile(page, a.endpoint)).to_contain_text(f"{markup}: {markup}", timeout=30_000)
+        await playwright.expect(tile(page, a.endpoint)).to_contain_text(f"{markup}: {markup}")
 
         # a stream ends after some seconds, which the page must neither show nor miss a change for
         await page.evaluate(RECORD_STATES)
