@@ -38,7 +38,8 @@ def serve(start, tmp_path):
         (tmp_path / "uwsgi.ini").write_text(ini)
         # at a reload, the wheel of uWSGI would run the interpreter outside its environment
         interpreter = ENVIRONMENTS / "hosts/bin/python"
-        return start(f"pyuwsgi --ini uwsgi.ini --http-socket socket --binary-path {interpreter}")
+        options = f"--http-socket socket --binary-path {interpreter} --hook-accepting print:loaded"
+        return start(f"pyuwsgi --ini uwsgi.ini {options}")
 
     return serve
 
@@ -49,6 +50,12 @@ def test_uwsgi_workers_leave_at_a_reload_and_at_a_stop(serve, tmp_path):
         changes, server, removals = watcher.changes(4 * WITHIN), serve(INI), []
         for number, ending in enumerate((signal.SIGHUP, signal.SIGTERM), 1):
             watcher.wait_for(size=4, timeout=4 * WITHIN)
+            # a worker that is still loading misses the signal, and is killed a minute later
+            wait_until(
+                lambda workers=3 * number: server.log.count("(accepting)") == workers,
+                lambda: server.log,
+                within=4 * WITHIN,
+            )
             (tmp_path / "working").unlink(missing_ok=True)
             wait_until((tmp_path / "working").exists, lambda: server.log, within=4 * WITHIN)
             server.send_signal(ending)
