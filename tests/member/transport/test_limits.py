@@ -152,7 +152,8 @@ async def test_peers_share_the_room_for_what_is_unfinished() -> None:
         for part in PARTS:
             await other.write(part)
         await until(lambda: b.messages)
-        assert b.transport.held.size == 0
+        async with b.transport.large_frame_lock:  # the message is delivered before its frame is done
+            assert b.transport.held.size == 0
 
 
 def limited(monkeypatch: pytest.MonkeyPatch, **fields: int) -> None:
