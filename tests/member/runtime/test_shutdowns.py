@@ -2,7 +2,7 @@
 
 import asyncio
 import signal
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, closing, suppress
 
 import anyio
 import pytest
@@ -235,6 +235,19 @@ def test_an_adapter_warns_if_its_loop_has_ended_before_its_member(logs):
     prometheus, cluster = import_adapter("prometheus"), rapid.Cluster("127.0.0.1:0")
     prometheus.ClusterCollector(cluster)
     asyncio.run(cluster.start())
+    for value in "ab":
+        asyncio.run(cluster.update(metadata={"key": value}))
+    events = [entry["event"] for entry in logs]
+    asyncio.run(cluster.close())
+    assert events.count("a subscription was cancelled while its member runs") == 1
+
+
+def test_an_adapter_warns_if_its_loop_was_closed_with_a_change_still_queued(logs):
+    prometheus, cluster = import_adapter("prometheus"), rapid.Cluster("127.0.0.1:0")
+    prometheus.ClusterCollector(cluster)
+    with closing(asyncio.new_event_loop()) as loop:
+        loop.run_until_complete(cluster.start())
+        asyncio.run(cluster.update(metadata={"key": "queued"}))
     for value in "ab":
         asyncio.run(cluster.update(metadata={"key": value}))
     events = [entry["event"] for entry in logs]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import copy_context
 from dataclasses import dataclass
 from logging import WARNING
@@ -38,22 +39,32 @@ class InlineSubscription:
     def begin(self) -> None:
         """Start delivering changes on the running event loop."""
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
-        self._wake()
+        with self._feed.lock:
+            if not self._ended:
+                self._feed.listeners.append(self._check_loop)
+                self._wake()
 
     def end(self) -> None:
         """Stop: the callback is not called anymore. Thread-safe and idempotent."""
         self._ended = True
         self._reader.close()
+        with self._feed.lock, suppress(ValueError):  # it has not begun, or has ended before
+            self._feed.listeners.remove(self._check_loop)
 
-    def _wake(self) -> None:
-        if self._ended:
-            return
-        try:
-            self._loop.call_soon_threadsafe(self._deliver, context=self._context)
-        except RuntimeError:  # the loop is closed
+    def _check_loop(self, _: Change) -> None:
+        """End and warn at the first change that finds the loop closed.
+
+        Waking cannot tell: a loop drops its queued calls when it closes, and then nothing wakes this again.
+        """
+        if self._loop.is_closed():
             self.end()
             if not (self._feed.closed or self._feed.departs):
                 log.report(WARNING, "a subscription was cancelled while its member runs")
+
+    def _wake(self) -> None:
+        if not self._ended:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._deliver, context=self._context)
 
     def _deliver(self) -> None:
         while (change := self._take()) is not None:
@@ -66,9 +77,12 @@ class InlineSubscription:
         """Return the next change, or else arrange to be woken for it."""
         try:
             with self._feed.lock:
-                if (change := self._reader.take()) is None and not self._reader.ended:
+                if (change := self._reader.take()) is not None:
+                    return change
+                if not self._reader.ended:
                     self._reader.call_when_woken(self._wake)
-                return change
+                    return None
         except StateError as error:
             log.error("a subscription has ended", reason=str(error))
-            return None
+        self.end()
+        return None
