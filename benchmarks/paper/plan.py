@@ -19,7 +19,7 @@ from rapid._tools.bench.results import FAULTS
 OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
-RELEASES = ("rapid-0.8.0", "rapid-0.7.0")
+RELEASES = ("rapid-0.9.0", "rapid-0.8.0")
 """The last release comes first."""
 VOTERS = (0, 5)
 """0 means that all members vote."""

@@ -29,6 +29,7 @@ _LABELS = {
     "rapid-0.6.0": "0.6.0",
     "rapid-0.7.0": "0.7.0",
     "rapid-0.8.0": "0.8.0",
+    "rapid-0.9.0": "0.9.0",
     "zookeeper": "ZooKeeper",
 }
 

@@ -156,6 +156,7 @@ PEERS = (
     Peer("rapid-0.6.0", "0.6.0", "release-0.6.0", gives_up=True),
     Peer("rapid-0.7.0", "0.7.0", "release-0.7.0", gives_up=True),
     Peer("rapid-0.8.0", "0.8.0", "release-0.8.0", gives_up=True),
+    Peer("rapid-0.9.0", "0.9.0", "release-0.9.0", gives_up=True),
 )
 
 
