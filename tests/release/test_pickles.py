@@ -14,10 +14,10 @@ from fastapi.encoders import jsonable_encoder
 import rapid
 from tests.support.processes import run_python
 
+from .records import RECORDED, find_records
 from .write_pickles import collect_live_values, describe
 
-RECORDED = Path(__file__).parent / "recorded"
-PICKLES = {file.parent.name: json.loads(file.read_text()) for file in sorted(RECORDED.glob("*/pickles.json"))}
+PICKLES = {release: json.loads(file.read_text()) for release, file in find_records("pickles.json").items()}
 RENAMED_STATES = {"member": "healthy", "quorum lost": "quorum_lost"}
 
 

@@ -24,11 +24,11 @@ from rapid._tools.bench.store import Store
 from rapid.declarative import Placed, Placement, placed_shards
 from rapid.declarative.errors import Superseded
 
+from .records import RECORDED, find_records
 from .surface.running import wait_until
 from .write_stored import MACHINE, PERIOD, POLICY, describe_state
 
-RECORDED = Path(__file__).parent / "recorded"
-STORED = {file.parent.name: json.loads(file.read_text()) for file in sorted(RECORDED.glob("*/stored.json"))}
+STORED = {release: json.loads(file.read_text()) for release, file in find_records("stored.json").items()}
 each_release = pytest.mark.parametrize("release", STORED)
 
 
@@ -184,7 +184,14 @@ async def test_a_leader_continues_placement_tables(release, tmp_path):
     assert [await read(view) for view in (first, last, following)] == [*owners, owners[-1]]
 
 
-*OLDER, NEWEST = sorted(file.parent.name for file in RECORDED.glob("*/results.sqlite"))
+def test_releases_are_ordered_by_their_numbers(tmp_path):
+    for release in "0.10.0", "0.9.0", "0.2.0":
+        (tmp_path / release).mkdir()
+        (tmp_path / release / "stored.json").touch()
+    assert list(find_records("stored.json", tmp_path)) == ["0.2.0", "0.9.0", "0.10.0"]
+
+
+*OLDER, NEWEST = find_records("results.sqlite")
 
 
 @pytest.mark.parametrize("release", [*(pytest.param(old, marks=pytest.mark.verify) for old in OLDER), NEWEST])
@@ -225,5 +232,6 @@ FIGURES = {
     "0.6.0": ("0.087", "38.5", "50.9", "0.906", "12.6", "143", "0.953", "33.9", "25.2", "25.4", "4,321"),
     "0.7.0": ("0.108 (0.097 to 0.118)", "0.407", "7.76", "0.966", "34.1", "25.3", "25.8", "4,321"),
     "0.8.0": ("0.147 (0.138 to 0.156)", "0.453", "8.56", "1.01", "30.8", "26.6", "25.4", "4,321"),
+    "0.9.0": ("0.083 (0.081 to 0.084)", "0.358", "5.97", "1.18", "45.2", "25.4", "25.3", "4,321"),
 }
 """From the report that each release made of its own file."""

@@ -8,7 +8,6 @@ import json
 import pkgutil
 import warnings
 from contextlib import ExitStack
-from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -20,12 +19,13 @@ from rapid._tools.agent import agent_config
 from rapid.integrations import fastapi, prometheus
 from tests.support.requirements import require
 
+from .records import find_records
 from .surface import declared, python, running
 
 RELEASES = {
-    file.parent.name: json.loads(file.read_text())
-    for file in sorted(Path(__file__).parent.glob("recorded/*/surface.json"))
-    if file.parent.name != "0.0.1"  # test_deprecated.py holds that one
+    release: json.loads(file.read_text())
+    for release, file in find_records("surface.json").items()
+    if release != "0.0.1"  # test_deprecated.py holds that one
 }
 RECORDED = RELEASES["0.1.0"]
 OBSERVERS = declared.KINDS | running.KINDS
