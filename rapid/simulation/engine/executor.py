@@ -71,6 +71,12 @@ class Executor:
 
     # -- input
 
+    def start(self, process: Process) -> None:
+        """Carry out the first outputs of a new process, and charge it for its start."""
+        self.carry_out(process)
+        if self._machines is not None:
+            self._machines.start(process)
+
     def deliver(self, host: Host, message: Message, sender: Process) -> None:
         """Deliver a message to a host."""
         process = host.process

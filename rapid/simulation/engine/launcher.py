@@ -80,7 +80,7 @@ class Launcher:
             node.join(seeds, clock)
         else:
             node.start(clock)
-        self._executor.carry_out(process)
+        self._executor.start(process)
 
     def start_later(self, host: Host, delay: float, seeds: tuple[Endpoint, ...] | None = None) -> None:
         """Start a process after ``delay`` seconds, by default with the seeds of :meth:`_rejoin_seeds`."""

@@ -18,6 +18,8 @@ from rapid.simulation.errors import ScenarioError
 
 IDLE_TIMEOUT: Final = 60.0
 """A connection closes after this many seconds without a message. Its peer then no longer notices a crash."""
+SLICE: Final = 0.001
+"""The seconds for which a starting process keeps a core that others wait for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +57,12 @@ class Processors:
     messages queue inside gRPC. Its timers then reveal little of an overload."""
     connections: int | None = None
     """How many new connections may wait for one member. It closes further ones. None means no limit."""
+    started: float = 0.0
+    """The cost of starting a member. It is paid in short slices, between which the member handles input.
+    While hundreds start on one core, their seed therefore gets only a few turns per second."""
+    serial_accept: bool = False
+    """Whether new connections wait in a queue of their own, so that messages on open ones overtake them. A
+    real seed under load thus serves its first joiners long before it knows of the others."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
@@ -102,7 +110,17 @@ class _Machine:
 class _Load:
     """The work and the connections of one process."""
 
-    __slots__ = ("busy", "connections", "inputs", "machine", "new", "outputs", "process", "unaccepted")
+    __slots__ = (
+        "backlog",
+        "busy",
+        "connections",
+        "inputs",
+        "machine",
+        "new",
+        "outputs",
+        "process",
+        "unaccepted",
+    )
 
     def __init__(self, process: Process, machine: _Machine) -> None:
         self.process = process
@@ -110,6 +128,8 @@ class _Load:
         self.busy = False
         """Whether the process holds a core or is waiting for one."""
         self.inputs: deque[Step] = deque()
+        self.backlog: dict[Process, list[Step]] = {}
+        """The messages of each new connection that waits for an earlier one to be accepted."""
         self.outputs: deque[Step] = deque()
         """Pending outputs of inputs already handled. They run before the next input."""
         self.connections: dict[Endpoint, float] = {}
@@ -135,23 +155,36 @@ class Machines:
 
     # -- work
 
+    def start(self, process: Process) -> None:
+        """Charge a new process for its start."""
+        self._work_off(process, self.processors.started)
+
+    def _work_off(self, process: Process, seconds: float) -> None:
+        if seconds > 0 and process.alive:
+            self._add_input(process, (min(seconds, SLICE), self._work_off, (process, seconds - SLICE)))
+
     def receive(self, process: Process, sender: Process, handler: Callable[..., None], *args: object) -> bool:
         """Queue a message's handler, to run after its CPU cost. Return False at the connection limit."""
         seconds = self.processors.received + process.host.delay
-        new = self._load(sender).new
+        new, load = self._load(sender).new, self._load(process)
         if new and process.host.endpoint in new:
-            load, limit = self._load(process), self.processors.connections
+            limit = self.processors.connections
             if limit is not None and load.unaccepted >= limit:
                 return False
             new.discard(process.host.endpoint)
             seconds += self.processors.accepted
             load.unaccepted += 1
             handler, args = self._accept, (load, handler, args)
-        self._add_input(process, (seconds, handler, args))
+            if self.processors.serial_accept and load.unaccepted > 1:
+                load.backlog.setdefault(sender, [])
+        load.backlog.get(sender, load.inputs).append((seconds, handler, args))
+        self._queue(load)
         return True
 
     def _accept(self, load: _Load, handler: Callable[..., None], args: tuple[object, ...]) -> None:
         load.unaccepted -= 1
+        if load.backlog:
+            load.inputs += load.backlog.pop(next(iter(load.backlog)))
         handler(*args)
 
     def fail(self, process: Process, peer: Endpoint, handler: Callable[..., None], *args: object) -> None:
@@ -215,6 +248,7 @@ class Machines:
         handler(*arguments)
         if not load.process.alive:
             load.inputs.clear()
+            load.backlog.clear()
             load.outputs.clear()
         if load.outputs:
             self._begin(load, load.outputs.popleft())

@@ -111,6 +111,25 @@ def test_a_connection_costs_both_ends_once_and_again_after_a_minute() -> None:
     assert bench.run() == [(81.0 + 2.25, 0)]
 
 
+def test_a_starting_process_handles_input_between_the_slices_of_its_start() -> None:
+    bench = Bench(Processors(started=1.0, received=0.5))
+    bench.machines.start(bench.processes[0])
+    bench.receive(0)
+    assert bench.run() == [(pytest.approx(0.501), 0)]
+    assert bench.machines.used == pytest.approx(1.5)
+
+
+@pytest.mark.parametrize(("is_serial", "order"), [(False, "1212"), (True, "1122")])
+def test_open_connections_can_overtake_new_ones(is_serial, order) -> None:
+    bench, handled = Bench(Processors(accepted=1.0, serial_accept=is_serial)), []
+    bench.send(1, 0)
+    bench.send(2, 0)
+    for sender in "1212":
+        bench.machines.receive(bench.processes[0], bench.processes[int(sender)], handled.append, sender)
+    bench.run()
+    assert "".join(handled) == order
+
+
 def test_a_failed_connection_is_opened_again() -> None:
     bench = Bench(Processors(connected=2.0, failed=4.0))
     bench.send(0, 1)
