@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.paper import comparison, page
-from benchmarks.paper.results import STEP, Results, read_runs
+from benchmarks.paper.results import STEP, Results, label, read_runs
 from benchmarks.paper.tables import MixedOrigins, Table
 from rapid._tools.bench import report
 from rapid._tools.bench.answer_plots import plot_layouts
@@ -80,7 +80,7 @@ def copy_plots(out: Path, figures: Path) -> None:
         if (out / drawn).exists():
             shutil.copy(out / drawn, figures / name)
     bootstraps = [*read_runs(out / "separate"), *read_runs(out / "sizes")]
-    if svg := plot_layouts(sections(bootstraps, compare_commits=False)):
+    if svg := plot_layouts(sections(bootstraps, compare_commits=False), label):
         (figures / "bootstrap.svg").write_text(svg, encoding="utf-8")
 
 

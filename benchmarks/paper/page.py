@@ -163,6 +163,11 @@ def sizes(results: Results) -> Table:
     return _tabulate_sizes("Warm bootstrap with 50 members in each process, s", results.of("sizes"))
 
 
+def one_core(results: Results) -> Table:
+    """Return the bootstrap of separate processes on one core, for each system."""
+    return _tabulate_sizes("Warm bootstrap on one core, s", results.of("one-core"))
+
+
 def _tabulate_sizes(title: str, results: Results) -> Table:
     runs = results.where(experiment="bootstrap")
     systems = split(runs, "{system}")
@@ -353,6 +358,7 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "bootstrap": bootstrap,
     "separate": separate,
     "sizes": sizes,
+    "one-core": one_core,
     "releases": releases,
     "larger": larger,
     "slowed": slowed,

@@ -200,6 +200,15 @@ def _separate(setup: Setup, number: int) -> Batches:
         yield [_bench(here, "separate", ["bootstrap"], peers, nodes, number, nodes / 6, **options)], 1
 
 
+def _one_core(setup: Setup, number: int) -> Batches:
+    here = replace(setup, inventory=None)
+    peers = [peer for peer in _list_compared(setup) if peer != "memberlist"]  # it times out on two cores
+    options = {"members-per-process": 1, "slow": 1, "settle": 0.5, "limit": 90}
+    for nodes in (3,) if setup.scale.is_small else (100, 400):
+        step = _bench(here, "one-core", ["bootstrap"], peers, nodes, number, nodes / 2, **options)
+        yield [replace(step, command=("taskset", "-c", "0", *step.command))], 1
+
+
 def _sizes(setup: Setup, number: int) -> Batches:
     here, peers = replace(setup, inventory=None), _list_compared(setup)  # it needs one machine
     options = {"members-per-process": 50, "slow": 1, "settle": 0.5, "limit": 60}
@@ -454,6 +463,7 @@ PARTS = {
     "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
     "separate": Part("bootstrap of 100 to 500 separate processes, with memberlist and kinship", _separate),
     "sizes": Part("the same for 100 to 1,000 members, with 50 in each process", _sizes),
+    "one-core": Part("bootstrap of 100 and 400 separate processes on one core, with kinship", _one_core),
     "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "slowed": Part("bootstrap and crash of 1,000 and 2,000 on one machine, with slowed timers", _slowed),

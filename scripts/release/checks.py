@@ -68,6 +68,7 @@ FIGURES = {
     "simulated": _paper("studies", 5),
     "peers": _paper("plain,peers,cold", 26),
     "separate": _paper("separate", 27),
+    "one-core": _paper("one-core", 25),
     "sizes": Check('make paper PARTS=sizes OPTIONS="--runs 5"', 30),
     "stability": _paper("stability", 32),
     "faults": _paper("faults", 22),

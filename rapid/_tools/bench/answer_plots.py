@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from math import inf
 from statistics import median
 from textwrap import fill
 from typing import TYPE_CHECKING, Any
@@ -58,7 +59,8 @@ def plot_answer(section: Section) -> Iterator[Plot]:
 def _plot_times(section: Section, cells: list[Cell]) -> Plot:
     figure = create_figure(_WIDTH, _HEIGHT)
     panel = figure.subplots()
-    legend, is_wide = _draw_times(panel, section, cells), _scale_time_axis(panel, cells)
+    legend = _draw_times(panel, section, cells, lambda cell: mark_label(cell.label, cells))
+    is_wide = _scale_time_axis(panel, cells)
     _finish(figure, panel, section, legend, "members", "seconds until all see all")
     caption = (
         "Bootstrap time by size; lower is better. Points are medians of the successful runs, with a line from"
@@ -67,23 +69,27 @@ def _plot_times(section: Section, cells: list[Cell]) -> Plot:
     return Plot(render_svg(figure), caption + " Both axes are logarithmic." * is_wide, "time")
 
 
-def plot_layouts(found: Sequence[Section]) -> str | None:
+def plot_layouts(found: Sequence[Section], name: Callable[[str], str] = str) -> str | None:
     """Return an SVG with the bootstrap times of each section, side by side on one time axis.
 
-    Return None if no section has a time.
+    ``name`` gives the legend's name for a system. Return None if no section has a time.
     """
     timed = [(section, cells) for section in found if (cells := _list_timed(section))]
     if not timed:
         return None
-    figure = create_figure(_PANEL_WIDTH * len(timed), _HEIGHT + 4 * _LINE)
+    figure = create_figure(_PANEL_WIDTH * len(timed), _HEIGHT + 2 * _LINE)
     panels = figure.subplots(1, len(timed), sharey=True, squeeze=False)[0]
+    legend = dict[str, Any]()
     for panel, (section, cells) in zip(panels, timed, strict=True):
-        legend, count = _draw_times(panel, section, cells), cells[0].runs[0].layout.members_per_process
+        legend |= _draw_times(panel, section, cells, lambda cell: name(cell.runs[0].system))
+        count = cells[0].runs[0].layout.members_per_process
         title = "one process for each member" if count == 1 else f"{count} members in each process"
         panel.set_title(title, fontsize=_FONT)
         _label_axes(panel, "members", "seconds to form a cluster" * (panel is panels[0]))
-        below: dict[str, Any] = {"loc": "upper center", "bbox_to_anchor": (0.5, -0.18)}
-        panel.legend(legend.values(), legend, fontsize=_FONT, frameon=False, **below)
+    columns = 2 * len(timed)
+    figure.legend(
+        legend.values(), legend, loc="outside lower center", ncols=columns, fontsize=_FONT, frameon=False
+    )
     _scale_time_axis(panels[0], [cell for _, cells in timed for cell in cells])
     return render_svg(figure)
 
@@ -92,7 +98,9 @@ def _list_timed(section: Section) -> list[Cell]:
     return [cell for cell in section.cells if cell.column(_TIME) or cell.waits]
 
 
-def _draw_times(panel: Axes, section: Section, cells: list[Cell]) -> dict[str, Any]:
+def _draw_times(
+    panel: Axes, section: Section, cells: list[Cell], name: Callable[[Cell], str]
+) -> dict[str, Any]:
     """Draw each series' times against the cluster size, and return the entries of the legend."""
     legend = dict[str, Any]()
     sizes, labels = sorted({cell.nodes for cell in cells}), list(dict.fromkeys(cell.label for cell in cells))
@@ -105,11 +113,11 @@ def _draw_times(panel: Axes, section: Section, cells: list[Cell]) -> dict[str, A
         shift = width ** (min(0.02, 0.15 / len(labels)) * (number - (len(labels) - 1) / 2))
         times = {cell.nodes * shift: cell.column(_TIME) for cell in series if cell.column(_TIME)}
         line = panel.plot(list(times), list(map(median, times.values())), linewidth=2, **style)[0]
-        legend[mark_label(label, cells)] = line
+        legend[name(series[0])] = line
         for place, seconds in times.items():
             panel.vlines(place, min(seconds), max(seconds), color=style["color"])
         for cell in (cell for cell in series if cell.waits):
-            panel.plot(cell.nodes * shift, min(cell.waits), color=style["color"], **_ARROW)
+            panel.plot(cell.nodes * shift, _find_limit(cell), color=style["color"], **_ARROW)
     if any(cell.waits for cell in cells):
         legend["timed out: it takes longer than this"] = panel.plot([], [], color="0.3", **_ARROW)[0]
     panel.set_xscale("log")
@@ -119,9 +127,14 @@ def _draw_times(panel: Axes, section: Section, cells: list[Cell]) -> dict[str, A
     return legend
 
 
+def _find_limit(cell: Cell) -> float:
+    """Return the limit at which a series timed out. An overloaded machine notices the timeout later."""
+    return min(*cell.waits, cell.runs[0].origin.step_limit or inf)
+
+
 def _scale_time_axis(panel: Axes, cells: list[Cell]) -> bool:
     """Fit the vertical axis to these series, and return whether it became logarithmic."""
-    shown = [seconds for cell in cells for seconds in (*cell.column(_TIME), *cell.waits)]
+    shown = [seconds for cell in cells for seconds in cell.column(_TIME) or [_find_limit(cell)]]
     if is_wide := max(shown) > WIDE * min(shown) > 0:
         panel.set(yscale="log", ylim=(min(shown) / 1.5, max(shown) * 1.8))
         panel.locator_params(axis="y", subs=(1, 2, 5))

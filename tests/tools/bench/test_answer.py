@@ -1,10 +1,11 @@
 """The sentences and figures that open a report, and the lower bound that a timeout gives."""
 
 import re
+from dataclasses import replace
 
 import pytest
 
-from rapid._tools.bench import report
+from rapid._tools.bench import answer_plots, report
 from rapid._tools.bench.answer import list_sentences
 from rapid._tools.bench.comparison import tabulate_ratios
 from rapid._tools.bench.runs import load
@@ -111,6 +112,14 @@ def test_a_system_that_sometimes_finishes_is_compared_by_those_runs(store, sessi
     finish(store, session, "kinship", 8.0)
     fail(store, session, "kinship")
     assert re.search(r"kinship took 4\.?0? times as long .*kinship: 1 of 2 failed", tell(store)[0])
+
+
+def test_a_timeout_is_drawn_at_its_limit_although_it_was_noticed_later(store, monkeypatch):
+    fail(store, store.session(replace(ORIGIN, step_limit=60.0)), "kinship", after=95.0)
+    figures = []
+    monkeypatch.setattr(answer_plots, "render_svg", figures.append)
+    answer_plots.plot_layouts(read(store))
+    assert [y for line in figures[0].axes[0].lines for y in line.get_ydata()] == [60.0]
 
 
 def test_two_timeouts_have_no_ratio(store, session):

@@ -100,6 +100,7 @@ class TestReport:
         assert [table.format().splitlines()[2:] for table in tables] == [["| 3 | 2.5 |"], ["| 6 | 7 |"]]
         copy_plots(tmp_path, tmp_path)
         svg = (tmp_path / "bootstrap.svg").read_text()
+        assert (svg.count("memberlist"), svg.count("rapid-embedded")) == (1, 0)
         assert svg.index("one process for each member") < svg.index("50 members in each process")
 
     def test_the_restart_among_five_has_its_own_row(self, tmp_path):
@@ -242,13 +243,15 @@ class TestPlan:
         batches = plan_batches(setup, list(PARTS), 2)
         steps = [(batch.part, step) for batch in batches for step in batch.steps if step.runs]
         for part, step in steps:
-            expected = None if part in ("noise", "separate", "sizes", "stability") else inventory
-            assert str(parser.parse_args(step.command[4:]).inventory) == str(expected)
+            expected = None if part in ("noise", "one-core", "separate", "sizes", "stability") else inventory
+            arguments = step.command[step.command.index("bench") + 1 :]
+            assert str(parser.parse_args(arguments).inventory) == str(expected)
         runs = [(part, run) for part, step in steps for run in step.runs]
         # six systems twice: four sizes of the lifecycle, four faults, a restart and the cold bootstrap;
         # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three;
-        # then the spread bootstrap of two, and seven sizes and two lasting faults of three
-        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 2) + 3 * 4 + 3 + 2 * 3 + 2 + 9 * 3)
+        # then the spread bootstrap of two, and seven sizes and two lasting faults of three;
+        # then two sizes of two on one core
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 2) + 3 * 4 + 3 + 2 * 3 + 2 + 9 * 3 + 2 * 2)
 
     def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
         batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
