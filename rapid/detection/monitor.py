@@ -106,11 +106,17 @@ class Monitor:
         self._restart_grace_until = -inf
         self._seats: list[Endpoint] = []
         """The voters outside the view. One that returns starts with a new history, like any joiner."""
+        self._seconds_per_joiner = 0.0
+        """How fast these machines gather a crowd, by this member's own join."""
         self.edges: dict[Endpoint, Edge] = {}
 
     @property
     def due(self) -> float:
         return self._heap[0][0] if self._heap else inf
+
+    def on_joined(self, seconds: float, size: int) -> None:
+        """Record that this member has waited ``seconds`` for its first view, which has ``size`` members."""
+        self._seconds_per_joiner = seconds / max(size, slow_start.BULK_JOIN)
 
     def configure(
         self,
@@ -133,7 +139,8 @@ class Monitor:
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
-        first_probe = self._pacing.after_join(joined, now)
+        gathering = joined * self._seconds_per_joiner if joined > slow_start.BULK_JOIN else 0.0
+        first_probe = self._pacing.after_join(gathering, now)
         if after_failure:  # only a probe can cause the next such view, so the deferrals cannot add up
             first_probe = max(first_probe, self._pacing.defer_while_busy(self.edges.values(), now))
         edges: dict[Endpoint, Edge] = {}
@@ -144,7 +151,7 @@ class Monitor:
             edge = self.edges.get(endpoint)
             if edge is None or edge.subject.node_id != subject.node_id or endpoint in returned:
                 edge = Edge(subject, rings, self._make_failure_detector(), first_probe)
-                edge.starts_slowly = slow_start.is_needed(joined, self._settings.probe_interval)
+                edge.starts_slowly = slow_start.is_needed(gathering, self._settings.probe_interval)
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge
         kept = {endpoint for endpoint, edge in edges.items() if self.edges.get(endpoint) is edge}

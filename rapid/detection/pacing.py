@@ -90,12 +90,9 @@ class Pacing:
 
     # -- the next probe
 
-    def after_join(self, joined: int, now: float) -> float:
-        """Return when to probe new subjects. After a bulk join, members begin in turn."""
-        interval = self._settings.probe_interval
-        if (spread := slow_start.estimate_spread(joined, interval)) <= interval:
-            return self.next_tick(now + spread)
-        return now + slow_start.stagger(spread, interval, self._share)
+    def after_join(self, gathering: float, now: float) -> float:
+        """Return when to probe new subjects, whose crowd took ``gathering`` seconds to gather."""
+        return self.next_tick(now + slow_start.estimate_spread(gathering, self._settings.probe_interval))
 
     def after_turn(self, probed: Edge, edges: Iterable[Edge], now: float) -> float:
         """Return when to probe the next new subject: after a mass join, a member connects to one at a time.

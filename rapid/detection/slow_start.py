@@ -2,8 +2,9 @@
 
 Each first probe opens a connection, which costs as much as six answered probes. Where members share machines,
 N x K connections at once delay the view for those that lack it, and the next failure's reports. So a member
-waits for the view to spread. Among very many, it then connects to one subject at a time, at the pace of the
-answers.
+waits for the view to spread. How long that takes depends on the machines, so each member measures it: a view
+spreads through a crowd in about half the time that the crowd took to gather. After a long gathering, a member
+then connects to one subject at a time, at the pace of the answers.
 """
 
 from __future__ import annotations
@@ -14,37 +15,25 @@ from rapid.detection.edge import Edge
 
 BULK_JOIN = 30
 """The number of new members in one view above which the first probes wait."""
-JOINERS_PER_INTERVAL = 100
-"""Each time this many members join beyond ``BULK_JOIN``, the first probes wait one more interval."""
-LONGEST_INTERVAL = 1.5
-"""The most seconds that an interval counts for in that delay. A view spreads no slower with longer ones."""
-LONGEST_DELAY = 5.0
-"""The limit of that delay, in intervals."""
-SLOW_START = 500
-"""The number of new members above which a member connects to one subject at a time, because their view may
-still spread after ``LONGEST_DELAY``. Fewer finish the burst sooner than the root could ask for the reports of
-observers that have not connected."""
+SPREAD = 0.5
+"""The wait of the first probes, as a share of the time that the crowd took to gather."""
+LONGEST_DELAY = 20
+"""The limit of that wait, in intervals."""
+SLOW_START = 5
+"""The intervals of gathering above which a member connects to one subject at a time. Faster machines finish
+the burst sooner than the root could ask for the reports of observers that have not connected."""
 ROUND_TRIPS = 40
 """The pause between two first probes, in round trips of the earlier one. It keeps the queues short."""
 
 
-def estimate_spread(joined: int, interval: float) -> float:
-    """Return the seconds in which a view reaches so many new members."""
-    return max(0, joined - BULK_JOIN) / JOINERS_PER_INTERVAL * min(interval, LONGEST_INTERVAL)
+def estimate_spread(gathering: float, interval: float) -> float:
+    """Return the seconds in which a view reaches a crowd that took ``gathering`` seconds to gather."""
+    return min(SPREAD * gathering, LONGEST_DELAY * interval)
 
 
-def stagger(spread: float, interval: float, share: float) -> float:
-    """Return the seconds until a member's first probes. ``share``, from 0 to 1, is its place among all."""
-    return min(spread, LONGEST_DELAY * interval) + interval - share * min(spread, 2 * interval)
-
-
-def is_needed(joined: int, interval: float) -> bool:
-    """Return whether a member connects to one subject at a time after so many have joined.
-
-    With a long interval the first probes wait longer, so the view reaches more joiners before them. Beyond
-    twice ``SLOW_START``, the burst of connections is too large even after the view has spread.
-    """
-    return joined > SLOW_START * min(max(1.0, interval / LONGEST_INTERVAL), 2.0)
+def is_needed(gathering: float, interval: float) -> bool:
+    """Return whether a member connects to one subject at a time after a gathering of so many seconds."""
+    return gathering > SLOW_START * interval
 
 
 def find_next(edges: Iterable[Edge]) -> Edge | None:

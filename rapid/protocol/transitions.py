@@ -136,6 +136,7 @@ def on_admitted(parts: Parts, attempt: JoinAttempt, snapshot: Snapshot, now: flo
     parts.context.embargo.reset(now, recent=attempt.recent, notice=attempt.embargo(now))
     parts.context.gathering.on_admitted(is_seed=attempt.is_seed)
     parts.rivals.on_joined(snapshot.configuration.cluster_id, now)
+    parts.monitor.on_joined(now - attempt.waits_since, snapshot.configuration.size)
     enter(parts, snapshot.configuration, snapshot.predecessors, now, attempt)
 
 

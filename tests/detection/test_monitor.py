@@ -403,7 +403,7 @@ def test_an_edge_has_its_subject_as_it_was_updated() -> None:
 
 
 @pytest.mark.parametrize(
-    ("crowd", "intervals"), [(0, 0.0), (30, 0.0), (130, 1.0), (230, 2.0), (10_000, 5.0)], ids=str
+    ("crowd", "intervals"), [(0, 0.0), (30, 0.0), (100, 1.0), (200, 2.0), (10_000, 20.0)], ids=str
 )
 def test_new_subjects_are_probed_later_after_a_bulk_join(crowd: int, intervals: float) -> None:
     bench = Bench(size=6)
@@ -412,6 +412,7 @@ def test_new_subjects_are_probed_later_after_a_bulk_join(crowd: int, intervals: 
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, bench.settings.k)
     other = bench.edge(bench.other).at
+    bench.monitor.on_joined(2 * bench.settings.probe_interval, 100)
     bench.monitor.configure(renewed, at(0), bench.now, crowd)
     interval = bench.settings.probe_interval
     waits = bench.edge(bench.one).at - bench.now
@@ -430,15 +431,12 @@ def test_a_few_new_subjects_are_probed_with_the_others() -> None:
     assert bench.edge(bench.one).at == pytest.approx(tick)
 
 
-def test_the_delay_after_a_bulk_join_grows_less_than_the_probe_interval() -> None:
-    settings = Settings.wan()
-    bench = Bench(size=6, settings=settings)
-    bench.monitor.configure(bench.configuration, at(0), 0.0)
-    restarted = Member(bench.one, NodeId(b"r" * 16))
-    members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
-    renewed = Configuration.of(bench.configuration.cluster_id, 2, members, settings.k)
-    bench.monitor.configure(renewed, at(0), 0.0, 530)
-    assert 2 * settings.probe_interval < bench.edge(bench.one).at <= 3 * settings.probe_interval
+def test_a_slow_join_into_a_small_cluster_does_not_count_for_each_later_joiner() -> None:
+    bench = Bench(size=6, settings=Settings.lan())
+    bench.monitor.stop()
+    bench.monitor.on_joined(1.0, 2)
+    bench.monitor.configure(bench.configuration, at(0), 0.0, 60)
+    assert 1 < bench.monitor.due <= 2
 
 
 def test_a_failure_detector_is_given_each_outcome_with_its_time() -> None:

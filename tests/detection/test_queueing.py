@@ -73,15 +73,15 @@ def test_a_small_cluster_sees_queues_and_keeps_the_timeouts_of_its_fallbacks(siz
     assert bench.delays.queueing == pytest.approx(2)
 
 
-def test_members_open_their_connections_in_turn_after_a_bulk_join():
+def test_members_open_their_connections_in_the_order_in_which_the_view_reached_them():
     times = []
-    for seed in range(40):
+    for seed, waited in enumerate((10.0, 12.0, 14.0)):
         bench = Bench(6, seed=seed, tick_origin=0.0)
         bench.monitor.stop()
-        bench.monitor.configure(bench.configuration, at(0), 10.0, 1000)
+        bench.monitor.on_joined(waited, 1000)
+        bench.monitor.configure(bench.configuration, at(0), waited, 1000)
         times.append(bench.monitor.due)
-    assert len(set(times)) == 40
-    assert (min(times), max(times)) == pytest.approx((14, 16), abs=0.2)
+    assert times == pytest.approx([15.5, 18.5, 21.5], abs=0.5)
 
 
 @pytest.mark.parametrize(("rtt", "copies"), [(0.001, 2), (0.8, 1)])

@@ -14,10 +14,12 @@ from tests.virtual.availability import tree
 from tests.virtual.availability.membership import form
 
 
-def start(joined=2000, rtt=0.001, **options):
+def start(gathering=8.0, rtt=0.001, **options):
+    """Return a member whose crowd of 100 took so many seconds to gather."""
     bench = Bench(size=100, **options)
     bench.monitor.stop()
-    bench.monitor.configure(bench.configuration, at(0), 0.0, joined)
+    bench.monitor.on_joined(gathering, 100)
+    bench.monitor.configure(bench.configuration, at(0), 0.0, 100)
     for subject in bench.subjects.values():
         subject.rtt = rtt
     return bench
@@ -29,16 +31,14 @@ def list_gaps(bench):
     return [round(b - a, 6) for a, b in pairwise(bench.sent(subject)[0] for subject in bench.subjects)]
 
 
-@pytest.mark.parametrize(("joined", "rtt", "gap"), [(500, 0.01, 0), (501, 0.01, 0.4), (1000, 0.25, 1)])
-def test_the_answers_set_the_pace_down_to_one_connection_per_interval(joined, rtt, gap):
-    assert set(list_gaps(start(joined, rtt))) == {gap}
+@pytest.mark.parametrize(("gathering", "rtt", "gap"), [(4.9, 0.01, 0), (5.1, 0.01, 0.4), (10, 0.25, 1)])
+def test_the_answers_set_the_pace_down_to_one_connection_per_interval(gathering, rtt, gap):
+    assert set(list_gaps(start(gathering, rtt))) == {gap}
 
 
-@pytest.mark.parametrize("joined", range(100, 1101, 100))
-def test_no_burst_of_connections_begins_while_the_view_still_spreads(joined):
-    bench = start(joined, rtt=0.01)
-    is_burst = set(list_gaps(bench)) == {0}
-    assert not is_burst or bench.probes[0][0] >= slow_start.estimate_spread(joined, 1.0) - 1.0
+@pytest.mark.parametrize(("gathering", "wait"), [(0.2, 0.1), (6, 3), (30, 15), (3600, 20)])
+def test_first_probes_wait_for_half_the_gathering_and_20_intervals_at_most(gathering, wait):
+    assert wait < start(gathering).monitor.due <= wait + 1
 
 
 @pytest.mark.parametrize(("fault", "gap"), [("refuses_from", 0.04), ("silent_from", 1)])
@@ -82,11 +82,9 @@ def test_the_turn_of_a_removed_subject_passes_to_the_next():
     assert set(list_gaps(bench)) == {1}
 
 
-@pytest.mark.parametrize(
-    ("joined", "is_asked", "probes"), [(2000, False, 1), (500, False, 0), (500, True, 1)]
-)
-def test_a_reported_subject_is_probed_out_of_turn(joined, is_asked, probes):
-    bench = start(joined)
+@pytest.mark.parametrize(("gathering", "is_asked", "probes"), [(8, False, 1), (4, False, 0), (4, True, 1)])
+def test_a_reported_subject_is_probed_out_of_turn(gathering, is_asked, probes):
+    bench = start(gathering)
     bench.monitor.check(last := list(bench.subjects)[-1], 0.0, is_asked=is_asked)
     bench.run(0.005)
     assert bench.probes == [(0.0, last)] * probes
@@ -105,15 +103,6 @@ def test_one_answer_halves_the_probes():
     bench = start()
     bench.run(16.0)
     assert {round(b - a, 6) for a, b in pairwise(bench.sent(bench.one)[1:])} == {2}
-
-
-@pytest.mark.parametrize(
-    ("joined", "interval", "earliest", "latest"),
-    [(180, 1, 1, 2.5), (2030, 1, 4, 6), (2030, 10, 20, 40)],
-)
-def test_members_begin_in_turn_once_the_view_has_spread(joined, interval, earliest, latest):
-    spread = slow_start.estimate_spread(joined, interval)
-    assert [slow_start.stagger(spread, interval, share) for share in (1, 0)] == [earliest, latest]
 
 
 @pytest.mark.verify
@@ -135,17 +124,17 @@ def test_a_fifth_fails_in_the_instant_of_the_first_view(silent, seconds):
     assert (world.newest.size, world.counts["Evicted"]) == (123, 0)
 
 
-@pytest.mark.parametrize(("interval", "joiners"), [(0.2, 500), (1.5, 500), (3, 1000), (10, 1000)])
-def test_a_longer_interval_raises_the_size_that_starts_slowly(interval, joiners):
-    assert not slow_start.is_needed(joiners, interval)
-    assert slow_start.is_needed(joiners + 1, interval)
+@pytest.mark.parametrize(("interval", "seconds"), [(0.2, 1), (1, 5), (10, 50)])
+def test_a_longer_interval_raises_the_gathering_that_starts_slowly(interval, seconds):
+    assert not slow_start.is_needed(seconds, interval)
+    assert slow_start.is_needed(seconds + 0.1, interval)
 
 
 @pytest.mark.parametrize("voters", [5, 66])
 def test_a_kill_is_noticed_promptly_while_most_observers_have_not_connected(voters):
     world = World(1, Settings.wan(), latency=Uniform(0.06, 0.08), trace_limit=0)
     members = [world.add(f"m{number}:7400", votes=number < voters) for number in range(66)]
-    with patch.object(slow_start, "SLOW_START", 10):
+    with patch.object(slow_start, "SLOW_START", 0):
         world.start(members[0])
         world.expect_agreement(60.0)
         world.start()

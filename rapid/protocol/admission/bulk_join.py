@@ -217,7 +217,7 @@ class BulkJoin:
         if cut is None:
             self.crowd.clear()
         else:
-            self.crowd.remove_admitted(cut)
+            self.crowd.remove_admitted(cut, now)
         self._work_off(now)
         self._settle(now)
 

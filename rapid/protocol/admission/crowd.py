@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
+from math import inf
 from typing import NamedTuple
 
 from rapid.overlay.cut import Cut
@@ -13,6 +14,8 @@ CROWD = 16
 """With more joiners than this, a seed delegates their probes. Fewer join as in the paper."""
 LIMIT = 1 << 15
 """The maximum number of remembered joiners. A further one replaces the oldest."""
+CONNECTING = 4
+"""How long an admitted crowd takes to open its connections, as a multiple of its gathering time."""
 
 
 def needs_no_alerts(joiners: int, level: int) -> bool:
@@ -33,21 +36,29 @@ class Arrival(NamedTuple):
 
 
 class Crowd:
-    """Remembers each joiner until it is admitted, or has been silent for ``lifetime`` seconds."""
+    """Remembers each joiner until it is admitted, or has been silent for ``lifetime`` seconds.
+
+    An admitted crowd still counts while its members connect. They are too busy to be observers, so its
+    stragglers are verified by one probe too, and wait as patiently.
+    """
 
     def __init__(self, lifetime: float) -> None:
         self._lifetime = lifetime
         self._arrivals: dict[Endpoint, Arrival] = {}
         """Oldest first."""
+        self._admitted, self._counts_until = 0, -inf
 
     @property
     def size(self) -> int:
         """The number of joiners, or 0 while they are too few to be a crowd."""
-        return len(self._arrivals) if len(self._arrivals) > CROWD else 0
+        count = len(self._arrivals) + self._admitted
+        return count if count > CROWD else 0
 
     def add(self, request: JoinRequest, token: Hashable | None, now: float) -> bool:
         """Record a request, and return whether its sender is new."""
         arrivals = self._arrivals
+        if now >= self._counts_until:
+            self._admitted = 0
         while (first := next(iter(arrivals.values()), None)) is not None and (
             first.at + self._lifetime <= now or len(arrivals) >= LIMIT
         ):
@@ -59,11 +70,12 @@ class Crowd:
     def arrivals(self) -> list[Arrival]:
         return list(self._arrivals.values())
 
-    def remove_admitted(self, cut: Cut) -> None:
+    def remove_admitted(self, cut: Cut, now: float) -> None:
         """Forget the joiners that this cut admits."""
         if self._arrivals:
-            for member in cut.joined:
-                self._arrivals.pop(member.endpoint, None)
+            asked = [one.at for member in cut.joined if (one := self._arrivals.pop(member.endpoint, None))]
+            if len(asked) > CROWD:
+                self._admitted, self._counts_until = len(asked), now + CONNECTING * (now - min(asked))
 
     def clear(self) -> None:
-        self._arrivals = {}
+        self._arrivals, self._admitted = {}, 0

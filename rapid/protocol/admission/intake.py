@@ -19,6 +19,10 @@ joiners is admitted in several views."""
 JOINERS_PER_WINDOW = 1000
 """Each time this many joiners arrive, the wait for the next one grows by one ``batch_idle_window``, because
 seeds fall behind unevenly."""
+QUIET_SHARE = 0.25
+"""The wait for the next joiner grows by this share of the longest verification so far."""
+LONGEST_VERIFICATION = 8
+"""The most that a verification counts for, in ``join_attempt_timeout``."""
 
 
 class Intake:
@@ -27,13 +31,19 @@ class Intake:
     The batch ends when no joiner has arrived for a moment. That moment is longer while a joiner has asked but
     is not verified yet. After ``INTERRUPTIONS``, the next batch waits ``batch_max_delay`` at most,
     so that other changes cannot starve the joiners.
+
+    A seed that shares its cores with a crowd hears of only a few joiners at first. But it needs seconds to
+    verify each of them, and so all its waits grow with the longest verification of the batch.
     """
 
     def __init__(self, settings: Settings, delays: Delays) -> None:
         self._settings = settings
         self._delays = delays
         self._joiners: dict[Endpoint, Member] = {}
-        self._expected: set[Endpoint] = set()
+        self._expected: dict[Endpoint, float] = {}
+        """When each unverified joiner has asked."""
+        self._slowest = 0.0
+        """The seconds of this batch's longest verification."""
         self._began = inf
         self._interruptions = 0
         self.due = inf
@@ -41,12 +51,13 @@ class Intake:
     def quiet_time(self, crowd: int, now: float) -> float:
         """Return the seconds without news after which a crowd of this size seems to have arrived."""
         count = max(crowd, len(self._joiners))
-        return self._settings.batch_idle_window * (1 + count / JOINERS_PER_WINDOW) + self._delays.lag(now)
+        usual = self._settings.batch_idle_window * (1 + count / JOINERS_PER_WINDOW)
+        return usual + self._delays.lag(now) + QUIET_SHARE * self._slowest
 
     def expect(self, joiner: Endpoint, now: float) -> None:
         """Keep the batch of joiners for the next cut open for a joiner that no probe has verified yet."""
         if joiner not in self._joiners and len(self._expected) < LIMIT:
-            self._expected.add(joiner)
+            self._expected.setdefault(joiner, now)
             self._reschedule(now)
 
     def add(self, joiner: Member, now: float) -> None:
@@ -54,12 +65,14 @@ class Intake:
         if self._joiners.get(joiner.endpoint) != joiner:
             self._began = min(self._began, now)
             self._joiners[joiner.endpoint] = joiner
-            self._expected.discard(joiner.endpoint)
+            took = now - self._expected.pop(joiner.endpoint, now)
+            limit = LONGEST_VERIFICATION * self._settings.join_attempt_timeout
+            self._slowest = max(self._slowest, min(took, limit))
             self._reschedule(now)
 
     def discard(self, joiner: Endpoint) -> bool:
         """Forget a joiner, and return whether it was in the batch."""
-        self._expected.discard(joiner)
+        self._expected.pop(joiner, None)
         return self._joiners.pop(joiner, None) is not None
 
     def take(self) -> list[Member]:
@@ -75,7 +88,7 @@ class Intake:
         self._clear()
 
     def _clear(self) -> None:
-        self._joiners, self._expected = {}, set()
+        self._joiners, self._expected, self._slowest = {}, {}, 0.0
         self._began = self.due = inf
 
     def _reschedule(self, now: float) -> None:
@@ -86,5 +99,7 @@ class Intake:
             quiet = settings.join_idle_window
         else:
             quiet = self.quiet_time(count, now) * (STRETCH if self._expected else 0.5)
-        delays = STRETCH + count / JOINERS_PER_DELAY if self._interruptions < INTERRUPTIONS else 1
-        self.due = min(now + quiet, self._began + delays * (settings.batch_max_delay + self._delays.lag(now)))
+        longest = settings.batch_max_delay + self._delays.lag(now)
+        if self._interruptions < INTERRUPTIONS:
+            longest = (longest + self._slowest) * (STRETCH + count / JOINERS_PER_DELAY)
+        self.due = min(now + quiet, self._began + longest)

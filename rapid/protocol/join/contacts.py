@@ -237,6 +237,14 @@ class Contacts:
             if len(self.refused_by) < NAMED_LIMIT or observer in self.refused_by:
                 self.refused_by[observer] = reason
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether an observer has refused this process, and not just for answers that load has delayed."""
+        return any(
+            observer not in self.reached_by or Cause.UNANSWERED not in decode(reason).causes
+            for observer, reason in self.refused_by.items()
+        )
+
     def name(self, *members: Endpoint) -> None:
         """Record a member that has answered, and the members that it named, as expected senders."""
         for member in members:

@@ -83,6 +83,8 @@ class JoinAttempt:
         election = BootstrapElection(member.endpoint, expected if founds else 1, settings)
         self.founding = Founding(context, self._contacts, election, is_eligible=founds and member.votes)
         self._timeouts = Timeouts(settings)
+        self.waits_since = now
+        """When the wait for a crowd began: at the last prompt answer or refusal that showed none."""
         self.contact: Endpoint | None = None
         """The peer whose reply this process follows; None before that, and after it has given up."""
         self._target: Target | None = None
@@ -154,6 +156,7 @@ class JoinAttempt:
         if self._asking.awaits(endpoint):
             self._asking.cancel(endpoint)
             self._timeouts.on_heard()
+            self._restart_wait(now)
             self._last_problem = Reason(f"seed {endpoint} cannot be reached", Cause.SEED_ABSENT)
             self._ask_next_now(now)
         if endpoint == self._relay:
@@ -264,10 +267,11 @@ class JoinAttempt:
             return None
         self._timeouts.on_heard(reply.crowd)
         self._timeouts.renew_patience(is_busy=bool(reply.crowd or (reply.attempt and asked is None)))
+        self._restart_wait(now)
         if reply.status is JoinStatus.WAITING and not self._is_follower:
             # seeds would confirm each other's belief in a cluster that has ended
             reply = replace(reply, status=JoinStatus.NOT_A_MEMBER, cluster_id=None, crowd=0)
-        if not self._contacts.refused_by and self._timeouts.is_progress(reply.version, reply.crowd):
+        if not self._contacts.is_refused and self._timeouts.is_progress(reply.version, reply.crowd):
             self._extend_deadline(now)
         self._contacts.on_answered(reply, now)
         if reply.node_id == self.member.node_id:
@@ -322,6 +326,10 @@ class JoinAttempt:
         An election counts the processes that ask each seed, so its participants keep asking all.
         """
         return self._is_first_join and not self._contacts.is_seed and not self.founding.is_electing
+
+    def _restart_wait(self, now: float) -> None:
+        if not self._timeouts.is_busy:
+            self.waits_since = now
 
     def _extend_deadline(self, now: float) -> None:
         if self._deadline < now + self._settings.join_timeout:

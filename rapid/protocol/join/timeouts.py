@@ -31,7 +31,9 @@ class Timeouts:
         self._settings = settings
         self._wait = FIRST_WAIT
         self._progress = (0, 0)
-        self._silent_since, self._is_busy = inf, False
+        self._silent_since = inf
+        self.is_busy = False
+        """Whether a seed has reported a crowd, or has answered after the timeout."""
 
     def wait_for_seed(self, *, is_last: bool, backs_off: bool) -> float:
         """Return the seconds to wait for the seed that is being asked. A round waits longer for its last."""
@@ -46,7 +48,7 @@ class Timeouts:
         """
         timeout, self._silent_since = self._settings.join_attempt_timeout, min(self._silent_since, now)
         patience = self._silent_since + (FIRST_WAIT + 1 + GROWTH) * timeout - now
-        hurries = seeds > FEW_SEEDS and not self._is_busy
+        hurries = seeds > FEW_SEEDS and not self.is_busy
         return max(patience, timeout * max(SWEEP / seeds, SHORTEST_WAIT)) if hurries else inf
 
     def renew_patience(self, *, is_busy: bool = False) -> None:
@@ -54,7 +56,7 @@ class Timeouts:
 
         ``is_busy`` turns the shortening of these waits off for good.
         """
-        self._silent_since, self._is_busy = inf, self._is_busy or is_busy
+        self._silent_since, self.is_busy = inf, self.is_busy or is_busy
 
     def on_heard(self, crowd: int = 0) -> None:
         """Reset the wait for a seed after an answer or a failed connection. A ``crowd`` keeps it long."""

@@ -44,6 +44,7 @@ THRESHOLDS = (
     Threshold("FEW_MEMBERS", (routine_changes,), 2),
     Threshold("FEW", (own_lease,), 2),
     Threshold("STAGGERED_COORDINATORS", (agreement,), 1),
+    Threshold("SLOW_START", (slow_start,), 0),
     Threshold("FANOUT", (cohort,), 2),
     Threshold("CROWD", (crowd,), 1),
     Threshold("SAMPLE", (random_sync, quorum_check), 6),
@@ -64,7 +65,6 @@ THRESHOLDS = (
     Threshold("AT_ONCE", (bulk_join,), 1),
     Threshold("LIMIT", (inquiry,), 2),
     Threshold("AT_ONCE", (steps, cut, rings, epoch), 2),
-    Threshold("SLOW_START", (slow_start,), 2),
     Threshold("STEP", (steps,), 10),
 )
 """The thresholds, ordered by their usual values. ``Settings.full_mesh_limit`` is lowered separately."""

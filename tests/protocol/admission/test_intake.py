@@ -22,7 +22,7 @@ def stream(intake, gap):
     """Add joiners at this pace until the hold ends, and return that time."""
     number = 0
     while intake.due > (now := number * gap):
-        intake.expect(joiner(number + 1).endpoint, now)
+        intake.expect(joiner(0xFF).endpoint, now)  # never verified
         intake.add(joiner(number), now)
         number += 1
     return intake.due
@@ -30,7 +30,7 @@ def stream(intake, gap):
 
 def test_the_hold_is_short_for_one_joiner_and_long_while_another_is_expected():
     intake = new_intake()
-    intake.expect(joiner(1).endpoint, 0.0)
+    intake.expect(joiner(1).endpoint, 1.0)
     assert intake.due == inf
     intake.add(joiner(1), 1.0)
     assert intake.due == pytest.approx(1.02)
@@ -39,7 +39,7 @@ def test_the_hold_is_short_for_one_joiner_and_long_while_another_is_expected():
     intake.add(joiner(2), 1.1)
     intake.add(joiner(2), 1.12)
     intake.expect(joiner(1).endpoint, 1.12)
-    assert intake.due == pytest.approx(1.1 + 0.1002 / 2), "repetitions change nothing"
+    assert intake.due == pytest.approx(1.1 + (0.1002 + 0.09 / 4) / 2), "repetitions change nothing"
     assert intake.take() == [joiner(1), joiner(2)]
     assert (intake.take(), intake.due) == ([], inf)
 
@@ -48,6 +48,19 @@ def test_a_large_crowd_and_lag_lengthen_the_quiet_time():
     lag = Delays(Settings.lan())
     lag.on_timer(0.0, 0.5)
     assert new_intake(lag).quiet_time(2000, 0.5) == pytest.approx(0.3 + 0.5)
+
+
+@pytest.mark.parametrize(("took", "counts"), [(2.0, 2.0), (100.0, 8.0)])
+def test_a_slow_verification_lengthens_the_waits_of_its_batch_only(took, counts):
+    intake = new_intake()
+    intake.expect(joiner(1).endpoint, -took)
+    intake.add(joiner(1), 0.0)
+    assert intake.due == 0.02, "a lone joiner does not wait for it"
+    intake.expect(joiner(2).endpoint, 0.0)
+    assert intake.due == pytest.approx(3 * (0.1002 + counts / 4))
+    assert stream(intake, 0.25) > 3 * counts
+    intake.take()
+    assert stream(intake, 0.25) < 2
 
 
 def test_a_slow_stream_enters_in_parts():

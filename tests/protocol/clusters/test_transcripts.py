@@ -44,7 +44,7 @@ class Recording:
         """The events, with seconds since the beginning and without the port that all members share."""
         found = []
         for line in self.world.trace.lines()[self._earlier :]:
-            seconds, event = float(line[:WIDTH_OF_TIME]) - self._began, line[WIDTH_OF_TIME:]
+            seconds, event = max(0.0, float(line[:WIDTH_OF_TIME]) - self._began), line[WIDTH_OF_TIME:]
             kind, process = event.split()[:2]
             if kind != "receives" or process in {f"m{reader}:7400#1" for reader in self.readers}:
                 found.append(f"{seconds:7.3f}{event}".replace(":7400", "").replace("#1", "").rstrip())

@@ -6,7 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from rapid.detection.alert import AlertReason
 from rapid.overlay.member import NodeId
+from rapid.protocol.frozen_texts import REASONS
 from rapid.protocol.join.join_attempt import OBSERVE_ATTEMPTS
 from rapid.protocol.join.outcome import GaveUp
 from rapid.protocol.messages import (
@@ -80,6 +82,29 @@ def test_its_timeout_begins_anew_when_the_crowd_grows(crowd, extended):
     while not isinstance(joiner.attempt.wake(now := joiner.attempt.due), GaveUp):
         pass
     assert now == SETTINGS.join_timeout + (10.0 if extended else 0.5)
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_reached", "extended"),
+    [(AlertReason.SILENT, True, 1), (AlertReason.SILENT, False, 0), (AlertReason.UNHEALTHY, True, 0)],
+)
+def test_only_a_refusal_for_late_answers_lets_the_timeout_begin_anew(reason, is_reached, extended):
+    joiner = follower(deadline=SETTINGS.join_timeout)
+    joiner.is_referred(0.0, crowd=32)
+    if is_reached:
+        joiner.attempt.on_watched(Probe(at(2), joiner.attempt.member.node_id, 0, HERE, 7, 0, 5), 1.0)
+    refusal = JoinReply(at(2), JoinStatus.UNREACHABLE, HERE, 7, (at(2),), REASONS[reason])
+    joiner.attempt.on_replied(refusal, 4.0)
+    joiner.is_referred(10.0, crowd=64)
+    assert joiner.context.stats["join_timeouts_extended"] == extended
+
+
+def test_the_wait_for_a_crowd_begins_after_the_wait_for_a_seed():
+    joiner = follower()
+    joiner.attempt.unreachable(at(2), 0.1, refused=True)
+    joiner.is_referred(0.2, crowd=32)
+    joiner.is_referred(5.0, crowd=0)
+    assert joiner.attempt.waits_since == 0.1
 
 
 def test_it_passes_on_what_is_left_of_the_hold_of_its_cluster():

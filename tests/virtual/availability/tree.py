@@ -53,7 +53,9 @@ def time_out_streams(seed):
 def scale_slow_start():
     """Have a small cluster open its connections as thousands do, if its release makes that difference."""
     module = sys.modules.get("rapid.detection.slow_start")
-    with patch.object(module, "SLOW_START", 100) if module else nullcontext():
+    # up to 0.9.0 the threshold counts joiners, and later the intervals that they took to gather
+    threshold = 0 if hasattr(module, "SPREAD") else 100
+    with patch.object(module, "SLOW_START", threshold) if module else nullcontext():
         yield
 
 
