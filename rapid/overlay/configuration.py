@@ -28,7 +28,8 @@ from rapid.overlay.member import (
     level_of,
 )
 from rapid.overlay.pages import Page, Summary, count_entries, make_pages
-from rapid.overlay.rings import Ring, backward_ring, change_rings, make_rings, ring_keys
+from rapid.overlay.ring_storage import Ring
+from rapid.overlay.rings import backward_ring, change_rings, make_rings, ring_keys
 from rapid.overlay.steps import Work, complete
 from rapid.overlay.summaries import (
     ALWAYS_NEEDED,

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from rapid.overlay.member import Endpoint, Member
-from rapid.overlay.rings import Block, Ring
+from rapid.overlay.ring_storage import Block, Ring
 from rapid.overlay.steps import Work
 
 _T = TypeVar("_T")

@@ -13,11 +13,13 @@ from hypothesis import strategies as st
 
 from rapid.errors import ConfigurationError
 from rapid.overlay import configuration as configuration_module
+from rapid.overlay import ring_storage
 from rapid.overlay import rings as rings_module
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.overlay.rings import Block, Ring, backward_ring, ring_keys, rings_of
+from rapid.overlay.ring_storage import Block, Ring
+from rapid.overlay.rings import backward_ring, ring_keys, rings_of
 
 CLUSTER = ClusterId(b"c" * 16)
 K = 10
@@ -257,7 +259,7 @@ def test_ties_are_broken_by_the_endpoint(key: Callable[[Endpoint], int], data: s
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(rings_module, "ring_keys", keys)
         patch.setattr(configuration_module, "ring_keys", keys)
-        patch.setattr(rings_module, "BLOCK", data.draw(st.sampled_from([1, 2, 64])))
+        patch.setattr(ring_storage, "BLOCK", data.draw(st.sampled_from([1, 2, 64])))
         check_ties(key, data)
 
 

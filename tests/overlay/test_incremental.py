@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rapid.overlay import rings
+from rapid.overlay import ring_storage, rings
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_KEY, Endpoint, Member, NodeId
@@ -69,7 +69,7 @@ def test_a_series_of_cuts_equals_a_recomputation(seed, block):
     rng = Random(seed)
     members = {one.endpoint: one for one in (draw_member(rng, number) for number in range(40))}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(rings, "BLOCK", block)
+        patch.setattr(ring_storage, "BLOCK", block)
         history = [(Configuration.of(CLUSTER, 1, members.values(), 3), members)]
         for _ in range(8):
             before, old = history[-1]
@@ -90,10 +90,10 @@ def test_blocks_stay_small_as_a_ring_grows_and_few_as_it_shrinks():
     (ring,) = rings.rings_of(endpoints[:1], 1)
     for endpoint in endpoints[1:]:
         ring = ring.changed([], [(rings.ring_keys(endpoint, 1)[0], endpoint)])
-    assert max(len(block.keys) for block in ring.blocks) < 2 * rings.BLOCK
+    assert max(len(block.keys) for block in ring.blocks) < 2 * ring_storage.BLOCK
     for endpoint in endpoints[40:]:
         ring = ring.changed([(rings.ring_keys(endpoint, 1)[0], endpoint)], [])
-    assert len(ring.blocks) <= 1 + 40 * rings.SPARSE // rings.BLOCK
+    assert len(ring.blocks) <= 1 + 40 * ring_storage.SPARSE // ring_storage.BLOCK
     assert ring.endpoints == rings.rings_of(endpoints[:40], 1)[0].endpoints
 
 

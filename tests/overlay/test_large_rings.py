@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from rapid.overlay import rings
+from rapid.overlay import ring_storage, rings
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint, Member, NodeId
@@ -28,7 +28,7 @@ def make_members(numbers, address=ADDRESSES["mixed"]):
 
 @pytest.mark.parametrize(("address", "block"), list(zip(ADDRESSES, [1, 32, 200], strict=True)))
 def test_cuts_of_unsorted_rings_equal_a_recomputation(address, block, monkeypatch):
-    monkeypatch.setattr(rings, "BLOCK", block)  # 1 leaves ranges of keys without an endpoint
+    monkeypatch.setattr(ring_storage, "BLOCK", block)  # 1 leaves ranges of keys without an endpoint
     members = make_members(range(340), ADDRESSES[address])
     before = Configuration.of(CLUSTER, 1, members[:300], 4)
     after = before.apply(Cut.of([Removal(one.endpoint, one.node_id) for one in members[:40]], members[300:]))
@@ -50,12 +50,13 @@ def test_the_first_query_of_an_unsorted_ring_finds_the_neighbours():
 
 def test_equal_keys_are_ordered_by_endpoint():
     endpoints = [Endpoint("h", port) for port in range(400, 0, -1)]
-    assert rings.Ring.unsorted([0] * 400, endpoints).endpoints == endpoints[::-1]
+    assert ring_storage.Ring.unsorted([0] * 400, endpoints).endpoints == endpoints[::-1]
 
 
 def test_a_member_sorts_only_the_blocks_around_itself(monkeypatch):
-    members, sizes, sort = make_members(range(2000)), [], rings._sort_by_keys
-    monkeypatch.setattr(rings, "_sort_by_keys", lambda *given: sizes.append(len(given[2])) or sort(*given))
+    members, sizes, sort = make_members(range(2000)), [], ring_storage.sort_by_keys
+    for home in (rings, ring_storage):
+        monkeypatch.setattr(home, "sort_by_keys", lambda *given: sizes.append(len(given[2])) or sort(*given))
     configuration = Configuration.of(CLUSTER, 1, members, 10)
     me = members[0].endpoint
     assert len(configuration.subjects(me)) == len(configuration.observers(me)) == 10

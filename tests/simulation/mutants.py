@@ -25,7 +25,7 @@ from rapid.overlay import cut as cuts
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.overlay.rings import Ring
+from rapid.overlay.ring_storage import Ring
 from rapid.protocol import acceptance, transitions
 from rapid.protocol import parts as node_parts
 from rapid.protocol.admission.join_handler import JoinHandler

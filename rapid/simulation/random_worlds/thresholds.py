@@ -14,7 +14,7 @@ from types import ModuleType
 from typing import NamedTuple
 
 from rapid.detection import alert_rules, credibility, routine_changes, slow_start
-from rapid.overlay import configuration, cut, rings, steps
+from rapid.overlay import configuration, cut, ring_storage, rings, steps
 from rapid.protocol.admission import bulk_join, cohort, crowd
 from rapid.protocol.epoch import (
     agreement,
@@ -57,7 +57,7 @@ THRESHOLDS = (
     Threshold("BULK_JOIN", (slow_start,), 1),
     Threshold("MAX_SWEEPERS", (alert_rules, credibility, epoch), 5),
     Threshold("WINDOW", (keeper,), 1),
-    Threshold("BLOCK", (rings,), 2),
+    Threshold("BLOCK", (ring_storage, rings), 2),
     Threshold("DIRECT_LIMIT", (agreement,), 3),
     Threshold("NOTIFIED_BY_VOTERS", (audience,), 3),
     Threshold("MANY", (own_lease,), 4),
