@@ -54,9 +54,10 @@ def module(file: descriptor_pb2.FileDescriptorProto) -> str:
     head = kind(name=file.name, package=file.package)
     parts = [("the file", head)]
     parts += [(message.name, kind(message_type=[message])) for message in file.message_type]
+    parts += [(service.name, kind(service=[service])) for service in file.service]
     parts += [("the end", kind(syntax=file.syntax))]
     if b"".join(part.SerializeToString() for _, part in parts) != file.SerializeToString():
-        raise SystemExit(f"{PROTO} has more than a name, a package and messages: {__file__} knows no more")
+        raise SystemExit(f"{PROTO} has more than a package, messages and services: extend {__file__}")
     lines = []
     for name, part in parts:
         data = part.SerializeToString()

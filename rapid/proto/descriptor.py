@@ -300,6 +300,10 @@ FILE: Final = (
     b".v1.Member\x12\x23\x0a\x09preferred\x18"
     b"\x07\x20\x01\x28\x0b2\x10.rapid.v1.Member\x12"
     b"\x0e\x0a\x06recent\x18\x08\x20\x01\x28\x08"
+    # Membership
+    b"2\x3e\x0a\x0aMembership\x120\x0a\x08Exchan"
+    b"ge\x12\x0f.rapid.v1.Frame\x1a\x0f.ra"
+    b"pid.v1.Frame\x28\x010\x01"
     # the end
     b"b\x06proto3"
 )
