@@ -285,6 +285,23 @@ def test_an_implicit_alert_does_not_hide_the_real_one() -> None:
     assert detector.add(Alert(second.endpoint, first, Status.DOWN, rings)), "the others must still get it"
 
 
+def test_a_subject_that_falls_below_the_low_watermark_loses_its_implicit_alerts() -> None:
+    view = configuration(200)
+    subject = next(one for one in view.members if len(set(view.observers(one.endpoint))) == K)
+    observers = view.observers(subject.endpoint)
+    failed = next(one for one in view.members if one.endpoint == observers[-1])
+    detector = CutDetector(view, 9, 3)
+    report(detector, view, failed, K)
+    report(detector, view, subject, 3)
+    assert detector.propose() is None
+    assert detector.implicit == 1
+
+    # two reports are noise, although the implicit alert would make them three
+    detector.add(Alert(observers[0], subject, Status.WITHDRAWN, 1, revision=1))
+    assert detector.propose() == Cut.of([Removal(failed.endpoint, failed.node_id)])
+    assert detector.unstable == []
+
+
 @pytest.mark.parametrize(
     ("alert", "problem"),
     [
