@@ -85,5 +85,6 @@ def test_links_lead_from_the_readme_to_every_page() -> None:
     assert {*PAGES} - reached == set()
 
 
-def test_the_readme_links_to_no_host() -> None:
-    assert [target for target in targets(ROOT / "README.md") if "://" in target] == []
+def test_the_readme_links_to_no_host_but_that_of_the_paper() -> None:
+    (paper,) = (target for target in targets(ROOT / "README.md") if "://" in target)
+    assert f"url: {paper}\n" in (ROOT / "CITATION.cff").read_text(encoding="utf-8")
