@@ -7,26 +7,10 @@ PYTEST_FLAGS ?=
 # processes that share the tests; four keep two cores busy, since many tests wait. 0: all in one, for a debugger
 WORKERS ?= 4
 # the parts that `make test-rest` runs; see tests/support/parts.py
-REST ?= project simulated real
+REST ?= library project simulated real
 OPTIONS ?=
 # 1 lets a target that runs as root install the Debian packages that it needs
 export INSTALL_SYSTEM_PACKAGES ?=
-
-# what `make coverage` measures the core by
-CORE_TESTS := tests/overlay tests/detection tests/consensus tests/protocol
-# the protocol core and all that needs no more than pytest and hypothesis; `make test` has a test of that
-QUICK_TESTS := $(CORE_TESTS) tests/proto \
-	tests/simulation/test_scenarios.py::test_10_of_100_crash_in_one_view_change \
-	tests/simulation/test_scenarios.py::test_a_quarter_of_the_members_crash \
-	tests/simulation/test_scenarios.py::test_half_of_20_members_crash_and_the_rest_say_so \
-	tests/test_architecture.py tests/base/test_counters.py tests/test_public_surface.py tests/views/test_hashing.py tests/views/test_status.py \
-	tests/base/test_values.py tests/views/test_view.py
-# less these: they need networkx or the generator of protobuf's code, or take longest, with whole clusters in them
-QUICK_LEAVES := tests/overlay/test_cli.py tests/overlay/test_expander.py tests/proto/test_generated.py \
-	tests/consensus/test_exhaustive.py tests/consensus/test_reduction.py tests/detection/test_one_faulty_member.py \
-	tests/protocol/epoch/test_epoch_limits.py tests/protocol/clusters/test_flood.py \
-	tests/protocol/recovery/test_merge.py tests/protocol/clusters/test_old_faults.py \
-	tests/protocol/clusters/test_quorum_events.py tests/protocol/recovery/test_force_new_cluster.py
 
 # what of the extras comes with a group of pyproject.toml
 EXTRAS_bench := [bench]
@@ -34,12 +18,13 @@ EXTRAS_cli := [cli]
 EXTRAS_dev := [all]
 EXTRAS_failover := [agent,cron,tls]
 EXTRAS_fuzz := [all]
+EXTRAS_test := [agent,analysis,cron,declarative,fastapi,prometheus,tls]
 EXTRAS_web := [all]
 EXTRAS_mutants := [all]
 EXTRAS_paper := [analysis,bench,declarative]
 
 # what `make install` installs
-CI_GROUPS := dev docs lint package
+CI_GROUPS := dev docs lint package test
 
 HERE := $(dir $(lastword $(MAKEFILE_LIST)))
 BIN := $(VENV)/bin
@@ -52,7 +37,7 @@ IN_PARALLEL := -n $(WORKERS) --dist worksteal
 # the tests start hundreds of processes, and each would compile the library again
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help help-rare quick test test-rest lint format types docs reference proto demo install lock clean
+.PHONY: help help-rare test test-rest lint format types docs reference proto demo install lock clean
 
 # prints the headings (##@) and the line (##) above each target
 HELP := awk -F : '/^\#\#@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } /^\#\# / { text = substr($$0, 4) } \
@@ -60,15 +45,12 @@ HELP := awk -F : '/^\#\#@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" }
 help:
 	@$(HELP) $(HERE)Makefile
 
-## the tests of the protocol core, in a minute or two; for a first change
-quick: $(VENV)/.installed-quick
-	$(BIN)/python -m pytest $(IN_PARALLEL) $(PYTEST_FLAGS) $(QUICK_TESTS) $(QUICK_LEAVES:%=--ignore=%)
-
-## the everyday tests of all features; WORKERS=0 runs them in one process
-test: $(VENV)/.installed-dev
+## the paper's claims, the protocol and a file for each feature, in about three minutes
+test: $(VENV)/.installed-test
 	$(BIN)/python -m pytest $(IN_PARALLEL) --part=everyday $(PYTEST_FLAGS)
+	@echo 'These were the everyday tests. `make test-rest` runs the rest, and `.ci/run` all that a merge needs.'
 
-## what make test leaves out: slower cases, and the tests of tools and documents
+## the other tests of the features, the slower cases, and the tests of tools and documents
 test-rest: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest $(IN_PARALLEL) $(REST:%=--part=%) $(PYTEST_FLAGS)
 

@@ -67,7 +67,8 @@ verify-properties: $(VENV)/.installed-dev
 coverage: $(VENV)/.installed-dev
 	rm -rf build/coverage
 	mkdir -p build/coverage
-	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --with-long --timeout 600 $(PYTEST_FLAGS) $(CORE_TESTS)
+	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --with-long --timeout 600 $(PYTEST_FLAGS) \
+		tests/overlay tests/detection tests/consensus tests/protocol
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage json --quiet -o build/coverage/report.json
 	$(BIN)/python -m scripts.branches build/coverage/report.json
@@ -254,13 +255,13 @@ hosts: $(VENV)/.installed-dev $(VENV)/.uv
 # OPTIONS=--brief runs the part that .ci/nightly takes; both need root, or the right to create user namespaces
 ## the portable tests with a Windows CPython under Wine; needs Debian on x86-64, and micromamba or conda
 windows: $(VENV)/.installed-dev $(VENV)/.uv wine
-	$(WINE) python.exe -m pytest --part=everyday --timeout 600 $(OPTIONS) $(PYTEST_FLAGS)
+	$(WINE) python.exe -m pytest --part=everyday --part=library --timeout 600 $(OPTIONS) $(PYTEST_FLAGS)
 	$(WINE) $(BIN)/python -m pytest --timeout 600 tests/real/platforms/test_mixed.py
 
 ## the portable tests under an imitation of macOS
 macos: $(VENV)/.installed-dev
 	@.ci/need ip:iproute2
-	$(BIN)/python -m tests.real.platforms.macos python -m pytest --part=everyday $(OPTIONS) $(PYTEST_FLAGS)
+	$(BIN)/python -m tests.real.platforms.macos python -m pytest --part=everyday --part=library $(OPTIONS) $(PYTEST_FLAGS)
 
 # What the targets above install
 

@@ -32,9 +32,10 @@ os.environ.pop("PYTHONUNBUFFERED", None)
 _SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 
 # how long an example takes says more of the machine than of the code
-settings.register_profile(
-    "rapid", deadline=None, max_examples=50, suppress_health_check=[HealthCheck.too_slow]
-)
+_USUAL = settings(deadline=None, max_examples=50, suppress_health_check=[HealthCheck.too_slow])
+# seeded, so that a change does not fail for an old bug; .ci/nightly draws new examples
+settings.register_profile("rapid", _USUAL, derandomize=True)
+settings.register_profile("unseeded", _USUAL, derandomize=False, print_blob=True)
 settings.register_profile("verify", deadline=None, max_examples=500)
 # for `make mutants`: the same examples each time, and none made smaller once it has failed
 settings.register_profile(

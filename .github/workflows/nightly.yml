@@ -37,8 +37,6 @@ jobs:
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
           python-version: ${{ matrix.python }}
-      # first, to show that its small group of dependencies is sufficient
-      - run: make quick PYTHON=python
       - run: make demo test test-rest PYTHON=python
 
   other-systems:
@@ -62,4 +60,4 @@ jobs:
         env:
           PIP_CONSTRAINT: requirements.lock
       - run: rapid demo --nodes 30 --kill 5
-      - run: python -m pytest --part=everyday
+      - run: python -m pytest --part=everyday --part=library

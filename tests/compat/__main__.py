@@ -27,7 +27,7 @@ WHOLE = ("tests/proto", "tests/member/runtime", "tests/member/transport")
 
 
 def hold_release(*, brief: bool) -> None:
-    """Run the checks against the releases that take too long for ``make test``."""
+    """Run the checks against the releases that take too long for ``make test-rest``."""
     slow = (sys.executable, "-m", "pytest", "--quiet", "-m", "verify", "tests/release")
     if subprocess.run(slow, cwd=ROOT, check=False).returncode != 0:
         raise SystemExit("a program for an earlier release no longer works")

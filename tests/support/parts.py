@@ -18,17 +18,11 @@ import pytest
 from .combinations import few
 from .processes import ROOT
 
-PARTS = EVERYDAY, PROJECT, SIMULATED, REAL = "everyday", "project", "simulated", "real"
-"""The first is ``make test``. ``.ci/run`` adds the second, and ``.ci/nightly`` has the others. The simulated
-tests only compute, so they may run at a low priority."""
+PARTS = EVERYDAY, LIBRARY, PROJECT, SIMULATED, REAL = "everyday", "library", "project", "simulated", "real"
+"""The first is ``make test``. ``.ci/run`` adds the next two, and ``.ci/nightly`` has the others. The
+simulated tests only compute, so they may run at a low priority."""
 LIST = ROOT / "tests" / "slow_cases.txt"
-UNCOVERED = pytest.StashKey()
-"""The files of this run that test the library, but have no everyday case."""
-STALE = pytest.StashKey()
-"""The handwritten lines of the list that name nothing among the cases of this run."""
 
-ALWAYS = ("tests/test_architecture.py", "tests/base/test_counters.py")
-"""Slow, but almost any change can break them."""
 CORE = ("tests/overlay/", "tests/detection/", "tests/consensus/", "tests/protocol/", "tests/simulation/")
 WORLDS = (
     "tests/virtual/worlds/",
@@ -38,9 +32,9 @@ WORLDS = (
 )
 
 FAST = 0.12
-"""A case that takes fewer seconds always stays in ``make test``."""
+"""A case that takes fewer seconds always stays in ``.ci/run``."""
 SECONDS_PER_FILE = 1.2
-"""How long the slower cases that a file keeps in ``make test`` may take together."""
+"""How long the slower cases that a file keeps in ``.ci/run`` may take together."""
 _PLANTED = re.compile(r"planted|check_finds|bug")
 
 
@@ -102,8 +96,10 @@ def part_of(item):
         return PROJECT
     if covers(SECTIONS["tools"], item.nodeid):
         return REAL
-    if not covers(SECTIONS["slow"], item.nodeid):
+    if covers(SECTIONS["paper"], item.nodeid):
         return EVERYDAY
+    if not covers(SECTIONS["slow"], item.nodeid):
+        return EVERYDAY if covers(SECTIONS["everyday"], item.nodeid) else LIBRARY
     is_virtual = hasattr(item.function, "rapid_seeds") or item.nodeid.startswith(CORE + WORLDS)
     starts_processes = {"run_python", "run_command", "subprocess"} & set(vars(item.module))
     return SIMULATED if is_virtual and not starts_processes else REAL
@@ -140,26 +136,27 @@ def pytest_configure(config):
 
 
 def pytest_ignore_collect(collection_path, config):
-    """Do not import a file of which no test would run."""
-    if not (chosen := config.getoption("part")) or not collection_path.match("test_*.py"):
+    """Do not import a file or folder of which no test would run: ``make test`` may lack its packages."""
+    chosen = config.getoption("part")
+    if not chosen or not (collection_path.match("test_*.py") or collection_path.is_dir()):
         return None
-    file = collection_path.relative_to(config.rootpath).as_posix()
-    if covers(SECTIONS["project"], file):
+    path = collection_path.relative_to(config.rootpath).as_posix()
+    everyday = SECTIONS["everyday"] | SECTIONS["paper"]
+    if any(name.startswith((f"{path}/", f"{path}::")) for name in everyday | SECTIONS["project"]):
+        return None
+    if covers(SECTIONS["project"], path):
         return PROJECT not in chosen or None
-    possible = {REAL} if covers(SECTIONS["tools"], file) else {EVERYDAY, SIMULATED, REAL}
-    return possible.isdisjoint(chosen) or None
+    if covers(SECTIONS["tools"], path):
+        return REAL not in chosen or None
+    return {SIMULATED, REAL, EVERYDAY if covers(everyday, path) else LIBRARY}.isdisjoint(chosen) or None
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config, items):
-    handwritten = [*SECTIONS["long"], *SECTIONS["project"], *SECTIONS["tools"]]
-    config.stash[STALE] = find_stale(handwritten, [one.nodeid for one in items])
     for item in find_long(items, with_list=not config.getoption("with_long")):
         item.add_marker("verify")
     yield  # pytest selects by marker and keyword
     parts = {item: part_of(item) for item in items}
-    files = {item.path for item in items if tests_the_library(item.nodeid)}
-    config.stash[UNCOVERED] = files - {item.path for item in items if parts[item] == EVERYDAY}
     if chosen := config.getoption("part"):
         config.hook.pytest_deselected(items=[item for item in items if parts[item] not in chosen])
         items[:] = [item for item in items if parts[item] in chosen]
@@ -187,7 +184,7 @@ def propose(log):
     """Yield the lines of the list, from the durations in the output of pytest."""
     files = defaultdict(lambda: defaultdict(Counter))
     for seconds, case in re.findall(r"^([\d.]+)s (?:setup|call|teardown) +(.+)$", log, re.MULTILINE):
-        if tests_the_library(case) and not case.startswith(ALWAYS):
+        if tests_the_library(case) and not covers(SECTIONS["paper"], case):
             _, test, file, *_ = names_of(case)
             files[file][test][case] += float(seconds)
     for _, tests in sorted(files.items()):

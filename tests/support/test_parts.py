@@ -1,15 +1,7 @@
-"""``make test`` keeps a case of every file that tests the library, and the other parts run the rest."""
-
-import pytest
+"""The parts divide the cases among them. ``tests/repo/release/test_sets.py`` checks the list itself."""
 
 from . import parts
 from .processes import ROOT, run_python
-
-
-def test_every_file_keeps_an_everyday_case(pytestconfig):
-    if pytestconfig.getoption("lf", False) or pytestconfig.option.keyword or "::" in str(pytestconfig.args):
-        pytest.skip("files were collected in part")
-    assert pytestconfig.stash[parts.UNCOVERED] == set()
 
 
 def test_a_file_keeps_its_fast_cases_and_one_case_of_each_test_that_fits():
@@ -18,13 +10,6 @@ def test_a_file_keeps_its_fast_cases_and_one_case_of_each_test_that_fits():
     log = "".join(f"{seconds:.2f}s call     {case}\n" for case, seconds in (kept | moved).items())
     listed = parts.parse("\n".join(["[slow]", *parts.propose(log)]))["slow"]
     assert [case for case in kept | moved if parts.covers(listed, case)] == list(moved)
-
-
-def test_every_handwritten_line_of_the_list_names_a_test(pytestconfig):
-    """A stale line with ``!`` would leave a promise without its quick case."""
-    if pytestconfig.getoption("lf", False) or any("::" in argument for argument in pytestconfig.args):
-        pytest.skip("files were collected in part")
-    assert pytestconfig.stash[parts.STALE] == []
 
 
 def test_the_narrowest_line_of_a_section_decides():
@@ -52,6 +37,7 @@ def test_the_parts_together_run_each_test_once():
     def collect(*options):
         paths = (
             "tests/consensus/test_reduction.py",
+            "tests/simulation/test_scenarios.py",
             "tests/repo/release/test_make.py",
             "tests/compat/test_ledger.py",
         )

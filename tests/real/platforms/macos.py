@@ -47,7 +47,7 @@ def create_environment(folder):
     (packages / "imitation.pth").write_text(f"{Path(__file__).parents[3]}\nimport imitation\n")
     (folder / "bin/rapid").write_text(f"#!{folder}/bin/python\nfrom rapid.cli import entry\nentry()\n")
     (folder / "bin/rapid").chmod(0o755)
-    for stamp in (".made", ".uv", ".installed-cli", ".installed-quick", ".installed-dev"):
+    for stamp in (".made", ".uv", ".installed-cli", ".installed-test", ".installed-dev"):
         (folder / stamp).touch()  # make has nothing to install
 
 

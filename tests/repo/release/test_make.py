@@ -57,6 +57,7 @@ def run_ci(folder, script, *arguments, make='echo "output of $1"'):
     ("script", "failing"),
     [
         *(("run", one) for one in ("nothing", "lint", "demo", "types", "test", "REST=project", "compat")),
+        ("run", "REST=library"),
         *(("nightly", one) for one in ("nothing", "install", "REST=simulated", "REST=real", "bench-smoke")),
     ],
 )
@@ -116,12 +117,12 @@ def plan(folder, *variables):
 def test_an_environment_is_made_anew_only_for_another_python(tmp_path):
     venv = tmp_path / "venv"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True, timeout=60)
-    for stamp in (".made", ".uv", ".installed-dev"):
+    for stamp in (".made", ".uv", ".installed-test"):
         (venv / stamp).touch()
     write_program(tmp_path / "other", "echo /elsewhere 3.99")
     assert "install" not in plan(venv) + plan(venv, f"PYTHON={sys.executable}")
     assert re.search(
-        r"other -m venv --clear .*--group dev", plan(venv, f"PYTHON={tmp_path}/other"), re.DOTALL
+        r"other -m venv --clear .*--group test", plan(venv, f"PYTHON={tmp_path}/other"), re.DOTALL
     )
 
 

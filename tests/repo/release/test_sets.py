@@ -13,7 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from scripts.release.checks import CHECKS
-from tests.support.parts import names_of
+from tests.support.parts import SECTIONS, covers, find_stale, names_of
 from tests.support.processes import ROOT, run_command, run_python
 from tests.support.requirements import require
 
@@ -65,11 +65,13 @@ def find_homeless(cases, commands):
     return [case[0] for case in cases if not any(run.selects(*case) for run in runs)]
 
 
+def list_commands(script):
+    return run_command(ROOT / ".ci" / script, "--list", env=VARIABLES).stdout.splitlines()
+
+
 @pytest.fixture(scope="module")
 def commands():
-    listed = (run_command(ROOT / ".ci" / name, "--list", env=VARIABLES) for name in ("run", "nightly"))
-    each = [line for done in listed for line in done.stdout.splitlines()]
-    return [*each, *(check.command for check in CHECKS.values())]
+    return [*list_commands("run"), *list_commands("nightly"), *(check.command for check in CHECKS.values())]
 
 
 @pytest.mark.timeout(600)
@@ -81,7 +83,19 @@ def test_every_case_belongs_to_a_set(commands, tmp_path):
     # a file that skips itself here needs a run that names it, in an environment of its own
     named = {path for run in list_runs(commands) for path in run.paths}
     assert [case for case, *_ in cases if "::" not in case and case not in named] == []
-    assert find_homeless([case for case in cases if "::" in case[0]], commands) == []
+    cases = [case for case in cases if "::" in case[0]]
+    assert find_homeless(cases, commands) == []
+
+    # these checks share this test, because a collection takes long
+    handwritten = [name for section, names in SECTIONS.items() if section != "slow" for name in names]
+    assert find_stale(handwritten, [case for case, *_ in cases]) == []
+    runs = list_runs(list_commands("run"))
+    times = {case[0]: sum(run.selects(*case) for run in runs) for case in cases}
+    assert [case for case in times if times[case] > 1] == [], ".ci/run runs these twice"
+    plain = parse_run("python -m pytest --quiet")
+    files = {names_of(case[0])[2] for case in cases if plain.selects(*case)}
+    files -= {names_of(case)[2] for case in times if times[case]}
+    assert [file for file in files if not covers(SECTIONS["tools"], file)] == [], "no case in .ci/run"
 
 
 @pytest.mark.parametrize("target", ["hosts", "neighbours", "windows", "macos"])
