@@ -50,6 +50,8 @@ from rapid.protocol.messages import Joiners, JoinRequest, ObserveRequest, Snapsh
 
 AT_ONCE = 128
 """The number of waiting joiners that one step answers."""
+SLOW = 2
+"""A crowd that gathers for longer than this, in ``join_attempt_timeout``, overloads its machines."""
 
 Answer = Callable[[JoinRequest, Hashable | None, float], None]
 
@@ -68,7 +70,7 @@ class BulkJoin:
     def __init__(self, context: Context, answer: Answer) -> None:
         self._context = context
         self._answer = answer
-        self.crowd = Crowd(2 * longest_wait(context.settings))
+        self.crowd = Crowd(2 * longest_wait(context.settings), SLOW * context.settings.join_attempt_timeout)
         self._intake = Intake(context.settings, context.delays)
         self._epoch: Epoch | None = None
         self._attempt: JoinAttempt | None = None

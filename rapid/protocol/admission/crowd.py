@@ -38,12 +38,12 @@ class Arrival(NamedTuple):
 class Crowd:
     """Remembers each joiner until it is admitted, or has been silent for ``lifetime`` seconds.
 
-    An admitted crowd still counts while its members connect. They are too busy to be observers, so its
-    stragglers are verified by one probe too, and wait as patiently.
+    A crowd that took over ``slow`` seconds to gather still counts while its members connect. They are too
+    busy to be observers, so its stragglers are verified by one probe too, and wait as patiently.
     """
 
-    def __init__(self, lifetime: float) -> None:
-        self._lifetime = lifetime
+    def __init__(self, lifetime: float, slow: float = inf) -> None:
+        self._lifetime, self._slow = lifetime, slow
         self._arrivals: dict[Endpoint, Arrival] = {}
         """Oldest first."""
         self._admitted, self._counts_until = 0, -inf
@@ -74,8 +74,8 @@ class Crowd:
         """Forget the joiners that this cut admits."""
         if self._arrivals:
             asked = [one.at for member in cut.joined if (one := self._arrivals.pop(member.endpoint, None))]
-            if len(asked) > CROWD:
-                self._admitted, self._counts_until = len(asked), now + CONNECTING * (now - min(asked))
+            if len(asked) > CROWD and (gathering := now - min(asked)) > self._slow:
+                self._admitted, self._counts_until = len(asked), now + CONNECTING * gathering
 
     def clear(self) -> None:
         self._arrivals, self._admitted = {}, 0

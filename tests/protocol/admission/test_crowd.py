@@ -47,7 +47,7 @@ def test_the_oldest_joiner_gives_way_at_the_limit(monkeypatch):
 
 
 def test_an_admitted_crowd_counts_for_four_times_as_long_as_it_took_to_gather():
-    crowd, numbers = Crowd(30.0), range(CROWD + 1)
+    crowd, numbers = Crowd(30.0, slow=3.0), range(CROWD + 1)
     for number in numbers:
         crowd.add(request(number), None, 1.0)
     crowd.remove_admitted(Cut.of(joined=map(joiner, numbers)), 11.0)
@@ -55,4 +55,13 @@ def test_an_admitted_crowd_counts_for_four_times_as_long_as_it_took_to_gather():
     assert crowd.size == CROWD + 2
     crowd.remove_admitted(Cut.of(joined=[joiner(100)]), 50.95)  # a straggler does not prolong that
     crowd.add(request(101), None, 51.0)
+    assert crowd.size == 0
+
+
+def test_a_crowd_that_has_gathered_quickly_ends_with_its_view():
+    crowd, numbers = Crowd(30.0, slow=3.0), range(CROWD + 1)
+    for number in numbers:
+        crowd.add(request(number), None, 1.0)
+    crowd.remove_admitted(Cut.of(joined=map(joiner, numbers)), 4.0)
+    crowd.add(request(100), None, 4.0)
     assert crowd.size == 0
