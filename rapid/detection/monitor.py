@@ -25,7 +25,7 @@ from typing import NamedTuple
 from rapid.detection import slow_start
 from rapid.detection.alert import AlertReason
 from rapid.detection.delays import Delays
-from rapid.detection.edge import IDLE, PROBED, PROBED_TWICE, Edge
+from rapid.detection.edge import IDLE, INITIAL_MISSES_ALLOWED, PROBED, PROBED_TWICE, Edge
 from rapid.detection.failure_detector import FailureDetectorFactory
 from rapid.detection.pacing import STABLE_AFTER, Deferral, Pacing, backs_off
 from rapid.detection.subject_reports import ring_bits
@@ -266,6 +266,12 @@ class Monitor:
         elif not self._is_reportable(edge, now):
             self.probe_soon(endpoint, now)
         return self._take_steps()
+
+    def on_exhausted(self, endpoint: Endpoint) -> None:
+        """Do not blame a subject that has never answered while this process lacks a socket to ask it."""
+        edge = self.edges.get(endpoint)
+        if edge is not None and edge.misses_allowed:
+            edge.misses_allowed = INITIAL_MISSES_ALLOWED
 
     def on_broken(self, endpoint: Endpoint, now: float) -> Sequence[Step]:
         """Handle a stream that has failed without a refusal, as when its peer is killed during a write.

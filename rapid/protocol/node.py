@@ -483,6 +483,7 @@ class Node:
     def on_exhausted(self, endpoint: Endpoint) -> None:
         """Record that this process lacks descriptors, ports or buffers for a connection that fails now."""
         self._parts.join_handler.on_exhausted(endpoint)
+        self._parts.monitor.on_exhausted(endpoint)
 
     def on_send_failed(self, endpoint: Endpoint, now: float, *, refused: bool) -> None:
         """Handle a failed connection. ``refused``: the host has refused or reset it."""

@@ -23,6 +23,8 @@ class SeatReturn:
         self._context = context
         self.check: RejoinCheck | None = RejoinCheck(context, (), now, pause)
         self.due = self.check.due
+        self.slow_timeout = 0.0
+        """The seconds that most members wait for a probe in a slow network; 0 if it is not slow."""
 
     @property
     def member(self) -> Member:
@@ -45,7 +47,7 @@ class SeatReturn:
     def wake(self, view: Configuration, now: float) -> bool:
         """Test this voter's links, then ask the other voters to readmit it; return whether it asked."""
         context = self._context
-        if self.check is not None and view.voter_count > 1 and not self.check.wake(now):
+        if self.check is not None and view.voter_count > 1 and not self.check.wake(now, self.slow_timeout):
             self.due = self.check.due
             return False
         self.check, self.due = None, now + context.settings.join_attempt_timeout

@@ -62,6 +62,7 @@ class Damping:
     def on_entered(self, now: float) -> None:
         """Record that this process has become a member, which starts the measurement of its stay."""
         self._entered_at = self._heard_at = now
+        self._timeouts.clear()
 
     def on_member_heard(self, now: float) -> None:
         """Count the stay up to this contact with a member. The eviction itself may be learned much later."""
@@ -90,7 +91,6 @@ class Damping:
             self._evictions, self._period = 0, 0.0
         self._before = self._evictions, self._period
         self._troubled.clear()
-        self._timeouts.clear()
         if self._paused_at > self._heard_at - PAUSE_MEMORY * self._interval:
             return None
         self._evictions += 1

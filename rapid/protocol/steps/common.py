@@ -46,8 +46,10 @@ def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: fl
     ack.elects = context.options.bootstrap_expect > 1
     if isinstance(state, Membership) and probe.target == ANY_NODE and probe.cluster_id is not None:
         if probe.cluster_id != ack.cluster_id:
-            ack.contact = next((one for one in state.configuration.endpoints if one != context.me), None)
-        elif not probe.size:
+            # at random, so that the other cluster's members watch many of this one
+            others = [one for one in state.configuration.subjects(context.me) if one != context.me]
+            ack.contact = context.rng.choice(others) if others else None
+        elif not probe.size or probe.sender not in state.configuration:  # it is evicted, or has a seat
             ack.timeout = context.delays.slow_timeout
     if (applicant := probe.applicant) is not None and context.options.checks:
         # a stranger must not choose what the application's check connects to

@@ -87,6 +87,8 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
     if state.forcing is not None:
         state.forcing.on_heard(ack)
     if state.seat is not None and state.seat.check is not None:
+        parts.damping.on_ack(ack)
+        state.seat.slow_timeout = parts.damping.slow_timeout
         state.seat.check.on_answered(ack.sequence)
         state.seat.check.on_examined(ack.sender, ack.passed)
     state.epoch.on_ack(ack.sender, ack.node_id, now)
