@@ -45,7 +45,10 @@ SECOND_CLUSTER = (
     "two clusters were founded separately: with different seeds, while the seeds were cut off, or by"
     " restarted voters beside members that have not moved"
 )
-CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
+CLUSTERS_REMEDY = (
+    "give all members the same seeds and cluster_name, and restart those of the wrong cluster; if another"
+    " service has taken a seed's address, remove that address from the seeds"
+)
 NOT_MERGED = "another cluster has not let this member in, which stays in its own"
 LEFT_BEHIND = "this member has lost its quorum, and other processes have formed a cluster without it"
 LEFT_BEHIND_REMEDY = "restart this member, unless it moves there by itself, as members with a cluster_name do"

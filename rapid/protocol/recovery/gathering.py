@@ -17,6 +17,11 @@ FIRST_NUMBER = 1 << 49
 """The numbers of all other probes are lower."""
 
 
+def number_seed(seed: Endpoint) -> int:
+    """Return the number of the probes to a seed. It identifies an answer that comes from another address."""
+    return FIRST_NUMBER + crc32(str(seed).encode())
+
+
 class Gathering:
     """Holds back a new cluster's first lease until enough seeds are in its view.
 
@@ -64,7 +69,7 @@ class Gathering:
 
     def probe(self, seed: Endpoint) -> None:
         """Ask which process is at this address."""
-        self._asked[number := FIRST_NUMBER + crc32(str(seed).encode())] = seed
+        self._asked[number := number_seed(seed)] = seed
         self._context.probe_address(seed, number)
 
     def on_ack(self, ack: ProbeAck) -> None:

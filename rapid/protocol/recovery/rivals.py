@@ -14,7 +14,7 @@ clusters", shows why the two never work simultaneously, and when that argument f
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import inf
 
 from rapid.overlay.bounded import BoundedDict
@@ -23,8 +23,9 @@ from rapid.protocol.context import Context
 from rapid.protocol.messages import EmbargoNotice
 from rapid.protocol.outputs import OtherClusterFound
 from rapid.protocol.recovery.embargo import embargo_time
+from rapid.protocol.recovery.gathering import number_seed
 from rapid.protocol.recovery.ranking import ClusterSummary, may_move, outranks
-from rapid.protocol.recovery.search import Search
+from rapid.protocol.recovery.search import ECHO, STAND_IN, Search
 
 REMEMBERED = 16
 """How many other clusters are remembered."""
@@ -44,6 +45,8 @@ class _Record:
     reported: bool = False
     retry_at: float = -inf
     backoff: float = 0.0
+    seeds: dict[Endpoint, Endpoint] = field(default_factory=dict)
+    """This member's seeds at which that cluster has answered, each with the address that the answer gave."""
 
 
 class Rivals:
@@ -79,19 +82,29 @@ class Rivals:
     def ranks_higher(self, theirs: ClusterSummary) -> bool:
         return outranks(theirs, self._context.summary(), self._context.lineage.succeeds(theirs.cluster_id))
 
-    def on_heard(self, peer: Endpoint, theirs: ClusterSummary, now: float, *, as_seed: bool) -> bool:
+    def on_heard(
+        self, peer: Endpoint, theirs: ClusterSummary, now: float, *, as_seed: bool, number: int = 0
+    ) -> bool:
         """Rank a peer's cluster against this one, start any embargo, and return whether to move there now.
 
         ``as_seed`` is true if the peer probes this address as a seed, and so regards the two as related.
+        ``number`` is the sequence number of its probe or answer.
         """
         context, record = self._context, self._record(theirs.cluster_id, now)
         is_known = now < record.related_until
         moves = False
         if theirs.quorum_lost and now < self._settles_at:
             self.unsettle(now)  # it may outrank this cluster as soon as a hung voter resumes
-        if is_known or as_seed or self._is_related(peer, theirs.cluster_id):
-            self._watch(peer, record, now)
-            if not is_known and not as_seed:
+        # a seed may answer from another address than the listed one
+        seeds = [one for one in context.seeds if one == peer or (not as_seed and number == number_seed(one))]
+        record.seeds |= dict.fromkeys(seeds, peer)
+        is_direct = bool(seeds) or self._is_related(peer, theirs.cluster_id)
+        has_reason = self._misses_seed(record) or is_direct
+        if is_known or as_seed or has_reason:
+            if has_reason or as_seed:
+                record.related_until = now + embargo_time(context.settings)
+            self._search.watch(peer, record.related_until, now, STAND_IN if has_reason else ECHO)
+            if is_direct and not is_known and not as_seed:
                 context.probe_address(peer)  # it may not know yet that the two are related
             may_have_worked = not theirs.recent and context.absence.on_rival(now)
             # it may have been reported a moment ago, by a member that did not show that the two are related
@@ -100,7 +113,9 @@ class Rivals:
                 self.unsettle(now)  # the two have grown apart by an absence, not by anybody's choice
             if self.ranks_higher(theirs):
                 self._restart_embargo(now, theirs.cluster_id, peer)
-                moves = not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)
+                # a mere contact may belong to another service, but a new cluster has nothing to lose
+                is_invited = is_direct or (as_seed and number != STAND_IN) or context.embargo.recent
+                moves = is_invited and not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)
             elif self._may_begin_work(now) and not is_known:
                 self._restart_embargo(now)  # the two may have compared their ranks just as one began to work
             elif may_have_worked and not theirs.quorum_lost:
@@ -120,12 +135,18 @@ class Rivals:
         if not self._context.embargo.adopt(notice, now):
             return
         self._spread(now)
-        if notice.rival is not None and notice.contact is not None:
-            self.introduce(notice.contact, notice.rival, now, probe=self._may_try(notice.rival, now))
+        if (rival := notice.rival) is None or (contact := notice.contact) is None:
+            return
+        # a notice is no reason to watch, or else the members would renew the embargo for each other for ever
+        has_reason = self._is_related(contact, rival) or self._misses_seed(self._record(rival, now))
+        may_try = self._may_try(rival, now)
+        if has_reason or (may_try and self._context.embargo.recent):
+            self.introduce(contact, rival, now, probe=may_try)
 
     def introduce(self, contact: Endpoint, rival: ClusterId, now: float, *, probe: bool) -> None:
         """Start to watch a rival that another member has named. With ``probe``, probe ``contact`` now."""
-        self._watch(contact, self._record(rival, now), now)
+        until = self._record(rival, now).related_until = now + embargo_time(self._context.settings)
+        self._search.watch(contact, until, now)
         if probe:
             self._context.probe_address(contact)
 
@@ -136,7 +157,7 @@ class Rivals:
         address would take the probe of a watcher as a sign that the two clusters are related.
         """
         record = self._records.get(cluster_id)
-        is_new = contact != self._context.me and not self._search.is_watching(contact, now)
+        is_new = contact != self._context.me and self._search.may_add(contact)
         if is_new and record is not None and now < record.related_until:
             self._context.probe_without_position(contact)
 
@@ -168,6 +189,17 @@ class Rivals:
         by_options = bool(context.options.cluster_name or context.options.merge)
         return by_options or peer in context.seeds or context.lineage.succeeds(cluster_id) is not None
 
+    def _misses_seed(self, record: _Record) -> bool:
+        """Return whether a seed at which that cluster has answered is still listed, and not in this one."""
+        context, view = self._context, self._context.configuration
+        own = () if view is None or context.quorum_lost else view
+        record.seeds = {
+            seed: peer
+            for seed, peer in record.seeds.items()
+            if (seed in context.seeds or not context.seeds) and seed not in own and peer not in own
+        }
+        return bool(record.seeds)
+
     def _may_try(self, cluster_id: ClusterId, now: float) -> bool:
         context = self._context
         succeeds = context.lineage.succeeds(cluster_id)
@@ -176,10 +208,6 @@ class Rivals:
             context.options, context.summary(), succeeds, settled=settled, remembers=context.remembers
         )
         return allowed and now >= self._record(cluster_id, now).retry_at
-
-    def _watch(self, contact: Endpoint, record: _Record, now: float) -> None:
-        record.related_until = now + embargo_time(self._context.settings)
-        self._search.watch(contact, record.related_until, now)
 
     def _restart_embargo(
         self, now: float, rival: ClusterId | None = None, contact: Endpoint | None = None

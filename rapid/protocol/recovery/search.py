@@ -11,6 +11,7 @@ from rapid.protocol.context import Context
 from rapid.protocol.lease.drift import at_most
 from rapid.protocol.lease.offers import has_offers
 from rapid.protocol.outputs import Discover
+from rapid.protocol.recovery.gathering import number_seed
 
 SCOUTS = 20
 """The number of scouts, the first members of the view, which search often. All other members together search
@@ -22,6 +23,11 @@ PROBED_AT_ONCE = 4
 """How many seeds a member probes in one round."""
 STRAGGLER_TIME = 86400.0
 """Seconds for which the members of a replaced cluster are probed."""
+STAND_IN = (1 << 63) + 1
+"""The number of a probe to a rival's member that is no seed. It relates the clusters, but moves nobody."""
+ECHO = STAND_IN + 1
+"""The same, if only the rival regards the two as related. It proves nothing, so the relation can end. Older
+releases take both for the probe of a seed."""
 
 
 class Search:
@@ -37,8 +43,8 @@ class Search:
         self.stragglers: dict[Endpoint, None] = {}
         self._stragglers_until = -inf
         self._straggler_at = inf
-        self._contacts: dict[Endpoint, float] = {}
-        """A member of each rival, with the time until which it is probed like a seed."""
+        self._contacts: dict[Endpoint, tuple[float, int]] = {}
+        """Members of rivals, with the time until which each is probed like a seed, and the probes' number."""
         self._evicted: dict[Endpoint, float] = {}
         """The seeds that answer as evicted processes of this cluster, and until when that counts."""
         self._looked_up_at = -inf
@@ -81,31 +87,33 @@ class Search:
     def close(self) -> None:
         self.due, self._is_idle = inf, False
 
-    def watch(self, contact: Endpoint, until: float, now: float) -> None:
+    def watch(self, contact: Endpoint, until: float, now: float, number: int = STAND_IN) -> None:
         """Keep probing a member of a rival, so that each cluster knows how it ranks."""
         if contact in self._contacts or len(self._contacts) < PROBED_AT_ONCE:
-            self._contacts[contact] = until
+            self._contacts[contact] = until, number
             self.schedule(now)
 
-    def is_watching(self, contact: Endpoint, now: float) -> bool:
-        """Return whether :meth:`watch` still applies to this address."""
-        return now < self._contacts.get(contact, -inf)
+    def may_add(self, contact: Endpoint) -> bool:
+        """Return whether this address is not watched yet, and :meth:`watch` has room for it."""
+        return contact not in self._contacts and len(self._contacts) < PROBED_AT_ONCE
 
     def add_stragglers(self, addresses: Iterable[Endpoint], now: float) -> None:
         self.stragglers |= dict.fromkeys(address for address in addresses if address != self._context.me)
         self._stragglers_until, self._straggler_at = now + STRAGGLER_TIME, now + self._slow_pause()
 
-    def _probe(self, seeds: list[Endpoint]) -> None:
-        """Probe these seeds, or a sample that includes the first one, since that seed founds clusters."""
-        context = self._context
+    def _probe(self, targets: list[Endpoint]) -> None:
+        """Probe the watched targets, and a sample of the others. The first seed founds, so it is included."""
+        context, seeds = self._context, [one for one in targets if one not in self._contacts]
         if len(seeds) > PROBED_AT_ONCE:
             seeds = [seeds[0], *context.rng.sample(seeds[1:], PROBED_AT_ONCE - 1)]
-        for seed in seeds:
+        for target in (*seeds, *(one for one in targets if one in self._contacts)):
             context.stats["seeds_probed"] += 1
-            if context.options.bootstrap_expect > 1:
-                context.gathering.probe(seed)
+            if target not in context.seeds:
+                context.probe_address(target, self._contacts[target][1])
+            elif context.options.bootstrap_expect > 1:
+                context.gathering.probe(target)
             else:
-                context.probe_address(seed)
+                context.probe_address(target, number_seed(target))
 
     def wake(self, now: float) -> None:
         if now < self.due:
@@ -144,7 +152,7 @@ class Search:
         """
         context, view = self._context, self._context.configuration
         assert view is not None, "only a member searches"
-        self._contacts = {contact: until for contact, until in self._contacts.items() if now < until}
+        self._contacts = {contact: watch for contact, watch in self._contacts.items() if now < watch[0]}
         self._evicted = {seed: until for seed, until in self._evicted.items() if now < until}
         seeds = (seed for seed in context.seeds if context.quorum_lost or seed not in view)
         return [address for address in dict.fromkeys((*seeds, *self._contacts)) if address != context.me]

@@ -21,6 +21,7 @@ from rapid.protocol.messages import (
 )
 from rapid.protocol.outputs import Left
 from rapid.protocol.parts import Parts
+from rapid.protocol.recovery.search import ECHO, STAND_IN
 from rapid.protocol.states import Joining, Rejoining
 from rapid.protocol.steps import common
 from rapid.protocol.steps.common import Handler, Token
@@ -35,9 +36,8 @@ def on_probe(parts: Parts, state: Joiner, probe: Probe, token: Token, now: float
         state.attempt.on_watched(probe, now)
         if (witness := parts.context.witness) is not None and not witness.is_listed(now):
             return  # the members have seen it listed first, and would give it work that it may not do
-        state.attempt.on_probed(
-            probe.sender, probe.cluster_id, probe.size, now, as_seed=probe.target == ANY_NODE
-        )
+        as_seed = probe.target == ANY_NODE and probe.sequence not in (STAND_IN, ECHO)
+        state.attempt.on_probed(probe.sender, probe.cluster_id, probe.size, now, as_seed=as_seed)
 
 
 def on_join_request(parts: Parts, state: Joining, request: JoinRequest, token: Token, now: float) -> None:

@@ -37,6 +37,7 @@ from rapid.protocol.messages import (
 from rapid.protocol.parts import Parts
 from rapid.protocol.recovery.move import Move
 from rapid.protocol.recovery.ranking import ClusterSummary
+from rapid.protocol.recovery.search import ECHO
 from rapid.protocol.steps import common
 from rapid.protocol.steps.common import Handler, Token
 from rapid.protocol.transitions import (
@@ -112,8 +113,9 @@ def compare(parts: Parts, state: Membership, theirs: Probe | ProbeAck, token: To
     view, peer = state.configuration, theirs.sender
     if theirs.cluster_id != view.cluster_id:
         if theirs.cluster_id is not None and theirs.size:
-            as_seed = isinstance(theirs, Probe) and theirs.target == ANY_NODE
-            on_other_cluster(parts, state, peer, ClusterSummary.of(theirs), token, now, as_seed=as_seed)
+            summary, number = ClusterSummary.of(theirs), theirs.sequence
+            as_seed = isinstance(theirs, Probe) and theirs.target == ANY_NODE and number != ECHO
+            on_other_cluster(parts, state, peer, summary, number, token, now, as_seed=as_seed)
             if isinstance(theirs, ProbeAck) and theirs.contact is not None:
                 parts.rivals.add_contact(theirs.contact, theirs.cluster_id, now)
         return False
@@ -136,6 +138,7 @@ def on_other_cluster(
     state: Membership,
     peer: Endpoint,
     theirs: ClusterSummary,
+    number: int,
     token: Token,
     now: float,
     *,
@@ -154,7 +157,7 @@ def on_other_cluster(
         return
     if state.move is not None:
         state.move.on_heard(peer, theirs, now)
-    if parts.rivals.on_heard(peer, theirs, now, as_seed=as_seed) and not state.departs:
+    if parts.rivals.on_heard(peer, theirs, now, as_seed=as_seed, number=number) and not state.departs:
         state.move = Move(context, peer, theirs, now)
         state.move.wake(state.configuration, now)
 
