@@ -3,6 +3,7 @@
 With state files, no two processes ever work on one item, there is one cluster id, and the tokens of
 successive owners grow strictly. Without them there is one exception: a cluster whose founder was hidden from
 every member of the living cluster may overlap with it, until ``HEALING`` seconds after they can meet again.
+Only cut links hide a founder. Stopped members count only if the others are a majority, and so can work alone.
 In both cases a process may finish the one step that it had begun when it was stopped.
 """
 
@@ -124,7 +125,9 @@ def _excuse(entries, clusters):
         # the other members of the new cluster stand in for a founder that is gone
         seekers = {founder} if founder in world.hosts else world.members(younger)
         living = world.members(older) - {founder}
-        hidden = living and seekers and not any(world.answers(a, b) for a in seekers for b in living)
+        if 2 * len(awake := living - world.stopped) > world.count_members(older):
+            living = awake
+        hidden = living and seekers and not any(world.is_linked(a, b) for a in seekers for b in living)
         # a stopped founder excuses nothing, but it cannot use its time to heal either
         if hidden or (now <= end and seekers and seekers <= world.stopped):
             begin, end = (begin if now <= end else now), inf
@@ -168,6 +171,8 @@ class _World:
         wanted = {(cluster, node_id) for node_id in node_ids}
         return {process for process in self.hosts if self._node_ids.get(process) in wanted}
 
-    def answers(self, asking, asked):
-        link = frozenset((self.hosts[asking], self.hosts[asked]))
-        return asked not in self.stopped and link not in self._cut
+    def count_members(self, cluster):
+        return len(self._views[cluster]["members"]) if cluster in self._views else 0
+
+    def is_linked(self, one, other):
+        return frozenset((self.hosts[one], self.hosts[other])) not in self._cut

@@ -38,6 +38,9 @@ def links(t, losses):
     return entry(t, "links", losses=losses)
 
 
+THIRD = entry(0, "start", "r", host=3), view(2, "r", A, "p", "q", "r", version=2)
+
+
 def test_work_in_turn_or_on_other_items_is_no_overlap():
     entries = log(*steps("p", A, 2, 3), *steps("q", A, 4, 5, version=2), *steps("p", A, 2, 5, item="y"))
     assert judge(entries, durable=True) == ([], [])
@@ -63,7 +66,15 @@ def test_only_the_step_that_a_stop_interrupted_is_excused(late, overlaps):
         pytest.param([links(5, CUT)], 90, True, id="a lasting partition"),
         pytest.param([links(5, CUT[:1])], 25, False, id="one member can be reached"),
         pytest.param([links(5, CUT[:1]), entry(5, "kill", "q")], 25, True, id="and is dead"),
-        pytest.param([links(5, CUT[:1]), entry(5, "stop", "q")], 25, True, id="and is stopped"),
+        pytest.param([links(5, CUT[:1]), entry(5, "stop", "q")], 25, False, id="and is stopped"),
+        pytest.param([entry(5, "stop", "p"), entry(5, "stop", "q")], 25, False, id="all members are stopped"),
+        pytest.param([links(5, CUT), entry(5, "stop", "q")], 25, True, id="a partition, and one is stopped"),
+        pytest.param(
+            [*THIRD, links(5, [CUT[0], [0, 3, 100]]), entry(5, "stop", "q")],
+            25,
+            True,
+            id="a majority is cut off, and the rest is stopped",
+        ),
         pytest.param([links(5, CUT[:1]), view(6, "p", A, "p", version=2)], 25, True, id="and was removed"),
         pytest.param([links(5, [[0, 1, 30], [0, 2, 30]])], 25, False, id="some packets are lost"),
         pytest.param([links(5, CUT), links(20, [])], 29.9, True, id="ends within 10 s of the repair"),
