@@ -56,6 +56,10 @@ class Request(NamedTuple):
             version = origin.version | _NESTED | (_DRAINS if origin.drains else 0)
         return b"".join((_REQUEST.pack(version, self.hold, len(self.name)), self.name, self.payload))
 
+    @staticmethod
+    def read_name(data: Payload) -> bytes:
+        return bytes(data[_REQUEST.size : _REQUEST.size + _REQUEST.unpack_from(data)[2]])
+
     @classmethod
     def decode(cls, data: Payload) -> Request:
         flagged, hold, length = _REQUEST.unpack_from(data)

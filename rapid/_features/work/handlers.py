@@ -51,7 +51,13 @@ class Handlers(Generic[Key]):
         job = self._block.job
         if job.handle is None:
             return lambda: None
-        return self._block.services.calls.serve_uncopied(call_service(job.kind, job.name), self._answer)
+        service = call_service(job.kind, job.name)
+        return self._block.services.calls.serve_uncopied(service, self._answer, self._describe)
+
+    def _describe(self, data: Payload) -> str:
+        name, job = Request.read_name(data), self._block.job
+        item = term.item if (term := self._lost.get(name)) else self._block.owned.get(name)
+        return f"shard {item!r} of {job}" if job.kind == "shards" and item is not None else str(job)
 
     async def _answer(self, sender: Endpoint, data: Payload) -> bytes:
         block, request = self._block, Request.decode(data)

@@ -18,6 +18,8 @@ class Conditions:
         """A description of each context whose event loop does not respond."""
         self.problems: dict[object, str] = {}
         """Descriptions of work that does not run as it should, although the member is ready."""
+        self.stuck: str | None = None
+        """The contexts that refuse calls because their handlers do not finish."""
         self.confirmed: bool = True
         """False after a restart from a state file, until a majority has answered."""
         self.outranked: Outranked = Outranked(None)
@@ -79,6 +81,6 @@ class Conditions:
             found = replace(found, work_blocked=True, reason=found.reason or str(blocked))
         if hangs := tuple(self.hangs.values()):
             found = replace(found, hung=True, reason=found.reason or hangs[0])
-        if problems := tuple(self.problems.values()):
+        if problems := tuple(filter(None, (self.stuck, *self.problems.values()))):
             found = replace(found, reason=found.reason or problems[0])
         return found

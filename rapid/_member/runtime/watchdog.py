@@ -73,6 +73,8 @@ the witness's ``wait``: one for this member to be listed, and one until its pred
 SILENT_CHECKS = 20
 """The number of checks after which a listed replica that never answers is logged. Behind a service mesh,
 every replica is silent at first."""
+STUCK_PAUSE = 60.0
+"""Seconds between two warnings that handlers do not finish."""
 NAMED = 20
 """The most unreachable members in the status."""
 
@@ -105,7 +107,7 @@ class Watchdog:
         self._last_outages: tuple[float, dict[Endpoint, Outage]] = (-inf, {})
         self._could_work_since = inf
         """Since when the member has been healthy, and has wanted a lease."""
-        self._renewed_at = -inf
+        self._renewed_at = self._stuck_logged_at = -inf
         self._ended_at = inf
         """Since when this member has known that its cluster has ended."""
         self._lag = self._silent_checks = 0
@@ -226,6 +228,16 @@ class Watchdog:
         self._check_loopback(0 if self.feed.view is None else self.feed.view.size)
         self._check_work()
         self._check_reloader()
+        self._check_handlers()
+
+    def _check_handlers(self) -> None:
+        calls = self.driver.transport.calls
+        reason = "; ".join(calls.find_stuck()) if calls else ""
+        self.feed.conditions.stuck = f"its handlers do not finish: {reason}" if reason else None
+        if reason and clock() >= self._stuck_logged_at + STUCK_PAUSE:
+            self._stuck_logged_at, me = clock(), str(self.driver.transport.me)
+            remedy = "limit each handler with asyncio.timeout, because a caller's timeout does not cancel it"
+            log.report(logging.WARNING, "handlers do not finish", local=me, reason=reason, remedy=remedy)
 
     def _check_reloader(self) -> None:
         if "reloader" not in self.feed.conditions.problems and reloaders.is_supervisor():

@@ -26,9 +26,15 @@ class Calls(Protocol):
         """
 
     def serve_uncopied(
-        self, service: str, handler: Callable[[Endpoint, Payload], Coroutine[Any, Any, bytes]]
+        self,
+        service: str,
+        handler: Callable[[Endpoint, Payload], Coroutine[Any, Any, bytes]],
+        describe: Callable[[Payload], str] | None = None,
     ) -> Callable[[], None]:
-        """Serve like :meth:`serve`, but pass a large payload as a memoryview instead of copying it."""
+        """Serve like :meth:`serve`, but pass a large payload as a memoryview instead of copying it.
+
+        ``describe(payload)`` names a request's addressee in warnings. It runs on the library's thread.
+        """
 
     async def request(
         self,

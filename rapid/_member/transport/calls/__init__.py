@@ -14,7 +14,14 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from rapid._base.concurrency.mailbox import Mailbox
-from rapid._member.transport.calls.client import RECONNECT_PAUSE, Call, Link, LocalLink, RemoteLink
+from rapid._member.transport.calls.client import (
+    CALLER_CALLS_LIMIT,
+    RECONNECT_PAUSE,
+    Call,
+    Link,
+    LocalLink,
+    RemoteLink,
+)
 from rapid._member.transport.calls.frames import (
     HEAD_LIMIT,
     NAME_LIMIT,
@@ -89,10 +96,13 @@ class Calls:
         """
         return self.serve_uncopied(service, lambda sender, payload: handler(sender, bytes(payload)))
 
-    def serve_uncopied(self, service: str, handler: UncopiedHandler) -> Callable[[], None]:
+    def serve_uncopied(
+        self, service: str, handler: UncopiedHandler, describe: Callable[[Payload], str] | None = None
+    ) -> Callable[[], None]:
         """Serve like :meth:`serve`, but pass a large payload as a memoryview instead of copying it."""
         name, services = _encode_name(service), self._server.services
         added = Service(service, handler, self._library, self._count_dropped)
+        added.describe = describe or added.describe
         if services.setdefault(name, added) is not added:
             raise StateError(f"this member already serves {service!r}; choose another name")
 
@@ -206,6 +216,11 @@ class Calls:
     def outbound_streams(self) -> int:
         """The number of connections on which this member calls other members."""
         return len(self._links)
+
+    def find_stuck(self) -> list[str]:
+        """Describe each service whose unfinished handlers keep further calls out."""
+        found = (service.find_stuck(CALLER_CALLS_LIMIT) for service in self._server.services.copy().values())
+        return list(filter(None, found))
 
     async def accept(self, context: Any) -> None:
         """Serve the stream of a caller."""

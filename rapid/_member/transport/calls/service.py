@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
 from math import inf
@@ -34,6 +34,10 @@ RESPONSE_WEIGHT = 0.125
 HANDLERS_PER_TURN = 16
 """Handlers that start in one turn of the application's loop. Timers, lease renewals and responses come
 between the turns, so a backlog of busy handlers does not block them."""
+STUCK_AFTER = 3.0
+"""Seconds after which an unfinished handler, and not a burst of calls, is blamed for a refusal."""
+REFUSAL_KEPT = 10.0
+"""Seconds for which a service counts as full after it has refused a call."""
 REASON_LIMIT = 1000
 """The most characters in the reason for a failed call."""
 
@@ -78,6 +82,7 @@ class _Request(NamedTuple):
     deadline: float
     """The time by which the request's handler must start."""
     reply: Reply
+    arrived_at: float
 
 
 class Service:
@@ -96,13 +101,16 @@ class Service:
         self._lock = Lock()
         """Guards the budget and ``_sent``: local calls come from any thread."""
         self.stopped = False
+        self.describe: Callable[[Payload], str] = lambda payload: repr(name)
+        """Names the addressee of a request, for people. It runs on the library's thread."""
+        self._refused_at = -inf
         self._handler = handler
         self._library = library
         self._dropped = dropped
         self._now = library.loop.time
         self._application = Mailbox(asyncio.get_running_loop(), HANDLERS_PER_TURN)
         self._context = copy_context()
-        self._tasks: dict[asyncio.Task[bool | Exception], Reply] = {}
+        self._tasks: dict[asyncio.Task[bool | Exception], _Request] = {}
         self._waiting: deque[_Request] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._expected = 0.0
@@ -115,14 +123,30 @@ class Service:
     def admit(self, size: int) -> bool:
         """Count a request of this many bytes, unless that exceeds a limit. Thread-safe."""
         with self._lock:
-            return self.budget.acquire(size)
+            if not (fits := self.budget.acquire(size)):
+                self._refused_at = self._now()
+            return fits
+
+    def find_stuck(self, caller_limit: int) -> str | None:
+        """Describe the oldest call, if unfinished handlers keep further calls out. Thread-safe.
+
+        A caller that waits for ``caller_limit`` calls refuses further ones itself.
+        """
+        running, now = self._tasks.copy().values(), self._now()
+        if (oldest := next(iter(running), None)) is None or now < oldest.arrived_at + STUCK_AFTER:
+            return None
+        is_full = now < self._refused_at + REFUSAL_KEPT or len(running) >= self.budget.calls_limit
+        if not is_full and max(Counter(one.sender for one in running).values()) < caller_limit:
+            return None
+        to, age = self.describe(oldest.payload), now - oldest.arrived_at
+        return f"{len(running)} calls keep further ones out, and the oldest, to {to}, has run for {age:.0f} s"
 
     def dispatch(self, sender: Endpoint, payload: Payload, max_wait: float, reply: Reply) -> None:
         """Run the handler for an admitted request, and call ``reply`` once with the outcome. Thread-safe.
 
         The request is refused when the handler cannot start within ``max_wait`` seconds.
         """
-        request = _Request(sender, payload, self._now() + max_wait, reply)
+        request = _Request(sender, payload, (now := self._now()) + max_wait, reply, now)
         # A local call saves a turn of the loop, unless its handler would crowd the next turn, or a task
         # factory could run it within the caller's step.
         mailbox = self._application
@@ -159,6 +183,7 @@ class Service:
                 return
             request = waiting.popleft()
             if is_late:
+                self._refused_at = self._refused_at if has_room else now
                 self._refuse_late(
                     request, b"a busy event loop" if has_room else b"earlier responses to be sent"
                 )
@@ -166,7 +191,7 @@ class Service:
                 self._reply(request.reply, ABSENT, encode_reason(f"service {self.name!r} has stopped"))
             else:
                 task = self._application.loop.create_task(self._run(request), context=self._context.copy())
-                self._tasks[task] = request.reply
+                self._tasks[task] = request
                 task.add_done_callback(self._finish, context=self._context)
 
     def _refuse_late(self, request: _Request, cause: bytes) -> None:
@@ -207,7 +232,7 @@ class Service:
         return True
 
     def _finish(self, task: asyncio.Task[bool | Exception]) -> None:
-        reply = self._tasks.pop(task)
+        reply = self._tasks.pop(task).reply
         self._start_waiting()
         if task.cancelled():
             kind, payload = FAILED, encode_reason("the handler was cancelled")
