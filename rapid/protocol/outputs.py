@@ -125,6 +125,14 @@ class MergeFailed:
 
 
 @dataclass(slots=True)
+class OtherNameFound:
+    """One of this member's seeds, or a member whose seed it is, has another cluster name."""
+
+    endpoint: Endpoint
+    cluster_name: str
+
+
+@dataclass(slots=True)
 class FoundedBesideSilentSeeds:
     """This process has founded a cluster without an election, although these seeds may be in another."""
 
@@ -171,6 +179,7 @@ Event = (
     | QuorumLost
     | QuorumRestored
     | OtherClusterFound
+    | OtherNameFound
     | ForceNewClusterRejected
     | FoundedBesideSilentSeeds
     | Flooded

@@ -24,6 +24,7 @@ from rapid.protocol.outputs import (
     MergeFailed,
     NetworkQuality,
     OtherClusterFound,
+    OtherNameFound,
     Outranked,
     QuorumLost,
     QuorumRestored,
@@ -272,15 +273,8 @@ class Lifecycle:
                 )
             case VotersMissing(voters, needed) if voters and not self.is_leaving:
                 log.warning("waiting for voters", local=self._local, voters=_named(voters), needed=needed)
-            case FoundedBesideSilentSeeds(seeds):
-                log.report(
-                    logging.WARNING,
-                    "founded beside silent seeds",
-                    local=self._local,
-                    seeds=_named(seeds),
-                    reason="another cluster may exist there, and run the same exclusive work",
-                    remedy="none if they are down; otherwise repair the network, and set bootstrap_expect",
-                )
+            case FoundedBesideSilentSeeds() | OtherNameFound():
+                self._possible_split(event)
             case OtherClusterFound() | MergeFailed() | Outranked() | NetworkQuality():
                 self._surroundings(event)
 
@@ -294,6 +288,27 @@ class Lifecycle:
         else:
             log.debug("closed", local=self._local)
         self._is_member = False
+
+    def _possible_split(self, event: FoundedBesideSilentSeeds | OtherNameFound) -> None:
+        match event:
+            case FoundedBesideSilentSeeds(seeds):
+                log.report(
+                    logging.WARNING,
+                    "founded beside silent seeds",
+                    local=self._local,
+                    seeds=_named(seeds),
+                    reason="another cluster may exist there, and run the same exclusive work",
+                    remedy="none if they are down; otherwise repair the network, and set bootstrap_expect",
+                )
+            case OtherNameFound(endpoint, name):
+                log.report(
+                    logging.WARNING,
+                    "a seed is shared with another cluster name",
+                    local=self._local,
+                    endpoint=str(endpoint),
+                    reason=f"its cluster_name is {name!r}; if it is this service, work may run twice",
+                    remedy="stop all members before you change cluster_name, or else correct the seeds",
+                )
 
     def _leaving(self, event: Left | LeaveDelayed) -> None:
         if isinstance(event, LeaveDelayed):

@@ -44,10 +44,12 @@ class Founding:
         """Return the rule that says whether this process founds a cluster now."""
         contacts, answers = self.contacts, self.contacts.answers
         is_older_unheard = any(answers.get(voter) in (None, Answer.SILENT) for voter in self._older)
+        # a witness lists only this service, so a replica with another name may be doing the same work
+        is_renamed = self._context.witness is not None and bool(answers.select(Answer.FOREIGN))
         facts = ProcessFacts(
             self._is_eligible,
             is_first_survivor=is_first_survivor,
-            has_heard_of_cluster=now < contacts.cluster_until,
+            has_heard_of_cluster=now < contacts.cluster_until or is_renamed,
             is_electing=self.is_electing,
             is_first_seed=contacts.is_first_seed and not self._is_survivor,
             knows_of_end=self._is_survivor or contacts.ended is not None,

@@ -299,6 +299,8 @@ class JoinAttempt:
         waits = self._founds and (
             self.founding.is_electing or (self._contacts.is_first_seed and self.member.votes)
         )
+        if waits and self._context.witness is not None:
+            detail += "; it founds no cluster while the witness lists a running replica with another name"
         return self._on_refusal(reply.sender, detail, asked, now, final=not waits)
 
     def on_admitted(self, admitted: Admitted, now: float) -> None:

@@ -19,9 +19,9 @@ from math import inf
 
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.protocol.context import Context
-from rapid.protocol.messages import EmbargoNotice
-from rapid.protocol.outputs import OtherClusterFound
+from rapid.protocol.context import ANY_NODE, Context
+from rapid.protocol.messages import EmbargoNotice, Probe, ProbeAck
+from rapid.protocol.outputs import OtherClusterFound, OtherNameFound
 from rapid.protocol.recovery.embargo import embargo_time
 from rapid.protocol.recovery.gathering import number_seed
 from rapid.protocol.recovery.ranking import ClusterSummary, may_move, outranks
@@ -60,6 +60,7 @@ class Rivals:
         self._context = context
         self._search = search
         self._records = BoundedDict[ClusterId, _Record](REMEMBERED)
+        self._names = BoundedDict[str, None](REMEMBERED)
         self._spread_at = -inf
         self._destination: Endpoint | None = None
         self._settles_at = -inf
@@ -178,6 +179,18 @@ class Rivals:
             record.reported = True
             self._context.stats["other_clusters_found"] += 1
             self._context.outbox.notify(OtherClusterFound(peer, str(theirs.cluster_id), theirs.size, merging))
+
+    def on_other_name(self, heard: Probe | ProbeAck) -> None:
+        """Report another cluster name once, if a seed links the two. With a witness, that release waits."""
+        context = self._context
+        if isinstance(heard, ProbeAck):
+            is_linked = heard.sequence in map(number_seed, context.seeds)
+        else:  # older releases give most probes to a seed the number 0
+            is_search = heard.target == ANY_NODE and heard.sequence in (0, number_seed(context.me))
+            is_linked = is_search and heard.size > 0 and context.me in context.known_seeds
+        if is_linked and context.witness is None and heard.cluster_name not in self._names:
+            self._names[heard.cluster_name] = None
+            context.outbox.notify(OtherNameFound(heard.sender, heard.cluster_name))
 
     def _may_begin_work(self, now: float) -> bool:
         """Return whether this cluster is new, or a witness is about to let this member grant leases."""

@@ -80,6 +80,7 @@ class Witness:
         """Whether this member has accounted for every process that may hold a lease in another cluster."""
         self._may_resume = False
         """Whether only a lapse has ended the clearance, so that a search for siblings can restore it."""
+        self._had_claim = False
         self._vouched: dict[ClusterId, float] = {}
         """The clusters in which a cleared member has answered, with the time of the question."""
         self._asked_at = -inf
@@ -146,6 +147,8 @@ class Witness:
                 f"the witness has listed this member for less than {listing.wait:g} s; another cluster may"
                 " still be running exclusive work"
             )
+        if renamed := ", ".join(map(str, self._find_renamed()[:NAMED])):
+            return f"the witness has listed replicas with another cluster_name: {renamed}; stop one release"
         if silent := ", ".join(map(str, self._find_unaccounted(now)[:NAMED])):
             return f"the witness has listed replicas that do not answer: {silent}"
         return None if self.siblings.is_searched(now) else SEARCHING
@@ -236,10 +239,12 @@ class Witness:
         assert view is not None, "it has entered a cluster"
         if before is not None and before.cluster_id != view.cluster_id:
             self._report_recovery(before)
+        self._had_claim |= self.has_claim
         self._is_cleared, self._may_resume = self._is_vouched(view, now), False
 
     def revoke(self) -> None:
         """Withdraw this member's permission to grant leases, because another cluster may work by now."""
+        self._had_claim |= self.has_claim
         self._is_cleared = self._may_resume = False
         self._vouched.clear()
         self._questions.clear()
@@ -303,7 +308,7 @@ class Witness:
             self._is_cleared = True
         elif self.siblings.find_rivals(now):
             self._may_resume = False
-        elif not self.siblings.is_searched(now):
+        elif not self.siblings.is_searched(now) or self._find_renamed():
             return
         elif self._may_resume:
             self._is_cleared = True
@@ -326,6 +331,11 @@ class Witness:
         horizon = now - VALIDITY * self._listing.wait  # the transport does not try to connect at each probe
         silent = (one for one in self._listing.recent if one not in self._answers and one != self._context.me)
         return [address for address in silent if self._refused_at.get(address, -inf) < horizon]
+
+    def _find_renamed(self) -> list[Endpoint]:
+        """Return the replicas with another cluster name. They wait for a process that was cleared before."""
+        name, recent = self._context.outbox.cluster_name, () if self._had_claim else self._listing.recent
+        return [one for one, ack in self._answers.items() if ack.cluster_name != name and one in recent]
 
     def _finds_end(self, now: float) -> bool:
         context, view = self._context, self._context.configuration

@@ -101,6 +101,8 @@ def on_other_name(parts: Parts, state: State, message: Named, token: Token, now:
     """Reject a message with another cluster name. A probe or a join request still gets a minimal answer."""
     context = parts.context
     context.outbox.reject("other_cluster_name", message.sender)
+    if isinstance(message, Probe | ProbeAck) and isinstance(state, Membership):
+        parts.rivals.on_other_name(message)
     if isinstance(message, ProbeAck) and isinstance(state, Membership):
         # whichever process is at this address now, it is not a member of this cluster
         state.follow(parts.monitor.on_answered(message.sender, ANY_NODE, message.sequence, now), now)

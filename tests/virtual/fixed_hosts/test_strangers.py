@@ -46,7 +46,8 @@ async def meet(network, own_size, other_size):
     """Return two services, after a settled member of the second has become a seed of the first."""
     own, other = Service(network, own_size), Service(network, other_size)
     await asyncio.sleep(60)
-    assert own.works() and other.works()
+    assert own.works()
+    assert other.works()
     own.seeds.append(stranger := other.addresses[-1])
     await asyncio.sleep(15)
     assert own.works() != other.works()
