@@ -131,7 +131,7 @@ prometheus: $(VENV)/.installed-dev prometheus-servers
 postgres: $(VENV)/.installed-dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
 	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/features/work/test_shared_pools.py tests/features/work/test_libraries.py \
-		tests/repo/docs/test_fencing.py
+		tests/repo/docs/test_fencing.py tests/repo/examples/test_invoices.py
 
 # OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
 ## calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux
