@@ -1,7 +1,7 @@
 """The fencing recipe loses no accepted write, and needs no operator to resume."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 
@@ -10,6 +10,7 @@ from rapid.testing import VirtualNetwork
 from tests.declarative.conftest import postgres_server, postgres_url  # noqa: F401 - fixtures
 
 from .databases import Database, load_recipe, open_postgres, open_sqlite
+from .programs import DOCS, defined_by
 
 ROWS = {"eu", "us", "asia", "world", "ann", "counts-0", "counts-1"}
 FAULTS = (("partition", "partition", "suspend"), ("crash", "crash", "stop"), ("stop all", "crash all"))
@@ -112,6 +113,23 @@ def test_a_late_write_does_not_overwrite_a_newer_one_of_the_same_owner(execute):
         assert db.accepted == {"row": [2]}
 
     VirtualNetwork().run(main)
+
+
+async def test_the_next_owner_reads_what_was_written_through_the_class_for_sqlite(tmp_path):
+    recipe, path = defined_by("fencing.md", "CLAIM =", "class SQLite"), str(tmp_path / "items")
+    first, second = recipe["SQLite"](path), recipe["SQLite"](path)
+    with closing(first.connection), closing(second.connection):
+        fence, _ = await recipe["claim"](first, "row")
+        fence = await recipe["write"](first, "row", fence, 7)
+        assert (await recipe["claim"](second, "row"))[1] == 7
+        with pytest.raises(PermissionError):
+            await recipe["write"](first, "row", fence, 8)
+
+
+def test_the_guide_shows_the_core_of_the_example():
+    example = (DOCS.parent / "examples/invoices.py").read_text(encoding="utf-8")
+    core = example[example.index("HANDLER_TIMEOUT, ") : example.index("\n\n@asynccontextmanager")]
+    assert core in (DOCS / "guides/fencing.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.postgres
