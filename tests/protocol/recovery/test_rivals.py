@@ -25,6 +25,7 @@ from rapid.protocol.recovery.embargo import embargo_time
 from rapid.protocol.recovery.lineage import Lineage
 from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.protocol.recovery.rivals import MAX_BACKOFF, REMEMBERED
+from rapid.protocol.recovery.search import ECHO, STAND_IN
 from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, founder
 from tests.protocol.situations import ELSEWHERE, FORMER, HERE, OTHER, answers, member, merging, move, run
@@ -132,13 +133,29 @@ def test_a_member_without_a_quorum_holds_only_itself():
 
 @pytest.mark.parametrize("now", [1.0, SETTLED])
 def test_a_notice_is_passed_on_once_and_a_member_that_may_move_probes_the_rival(now):
-    process, embargo = member(), EmbargoNotice(5, H, ELSEWHERE, STRANGER)
+    process, embargo = member(1, 9), EmbargoNotice(5, H, ELSEWHERE, STRANGER)
     process.run_answered(now)
     probed = {to for to, _ in sent_during(process, Probe, notice(embargo), now)}
     assert probed == {at(1), at(2), *[STRANGER] * (now < SETTLED)}
     assert not sent_during(process, Probe, notice(embargo), now + 1)
     process.hears(ack(5), now + 1)
     assert (process.node.joining_id is not None) is (now < SETTLED)
+
+
+def test_a_notice_moves_nobody_to_a_contact_that_is_no_seed():
+    process = member()
+    process.hears(notice(EmbargoNotice(5, H, ELSEWHERE, STRANGER)), 1.0)
+    process.hears(ack(5), 2.0)
+    assert (embargo_of(process).until, process.node.joining_id) == (1.0 + H, None)
+
+
+@pytest.mark.parametrize(
+    ("number", "stops", "moves"), [(0, True, True), (STAND_IN, True, False), (ECHO, False, False)]
+)
+def test_a_probe_to_a_contact_moves_nobody_and_one_in_return_stops_nothing(number, stops, moves):
+    process = member()
+    process.hears(Probe(STRANGER, ANY_NODE, number, ELSEWHERE, 8, 0, 5), 1.0)
+    assert (bool(process.events(Outranked)), process.node.joining_id is not None) == (stops, moves)
 
 
 def test_a_notice_of_a_stranger_stops_nothing():

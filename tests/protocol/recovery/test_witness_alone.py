@@ -62,6 +62,7 @@ class Replica:
 
     def hears(self, address, cluster_id=HERE, *, size=3, node_id=None, **fields):
         node_id = node_id or self.members.get(address, Member(address, STRANGER)).node_id
+        fields.setdefault("cluster_name", self.context.options.cluster_name)
         ack = ProbeAck(address, node_id, self.asked[address], cluster_id, 7, 0, size, **fields)
         self.witness.on_ack(ack, self.now)
 
