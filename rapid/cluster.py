@@ -511,16 +511,14 @@ class Cluster(Lifetime):
         each view the order is ``removed``, ``joined``, ``updated``, ``batch``, so a process that restarts at
         the same address is removed before it joins again.
 
-        Callbacks may be plain or async functions. They run one at a time, on the same event loop as for
-        :meth:`subscribe`. An exception is logged and counted as ``callbacks_failed``; the call is not
-        retried, and later calls still run. If a callback returns a coroutine, the coroutine is awaited. Tasks
-        and async context managers, such as connections, are not. Other awaitables count as futures.
+        A callback usually returns nothing, or is async: a returned coroutine is awaited. The calls run one at
+        a time, on the same event loop as for :meth:`subscribe`. An exception is logged and counted as
+        ``callbacks_failed``; the call is not retried, and later calls still run. Calls that have fallen more
+        than 3 s behind report the waiting views as one, which omits a member that came and went meanwhile.
 
-        A call waits up to 3 s for the previous future of the same member, or of ``batch``; other futures
-        delay the calls by 3 s in total, or until a member with a waiting call is removed. While a future is
-        still running after 3 s, no call waits for others of its kind: those of ``joined``, those of
-        ``batch``, or the remaining ones of the same member. After two waits in vain that applies to all
-        kinds, until the calls have caught up.
+        Returned tasks and async context managers, such as connections, are not awaited. Other awaitables
+        count as futures. A call waits up to 3 s for the previous future of its member, or of ``batch``, and
+        for other futures only during the first 3 s of a backlog. Futures never delay a call by 10 s or more.
 
         Closing this member stops the callbacks without calling ``removed``. A running callback gets one
         second to finish.
@@ -529,7 +527,7 @@ class Cluster(Lifetime):
             joined: Called with each :class:`Member` that is new in the view.
             removed: Called with each member that left or failed, as last passed to ``joined`` or ``updated``.
             updated: Called with the new :class:`Member` when its metadata, vote or health has changed.
-            batch: Called once per view, with a :class:`ViewChange` of all changes since the last call.
+            batch: Called last for each view, with a :class:`ViewChange` of all changes since the last call.
 
         Returns:
             A function that unregisters the callbacks.

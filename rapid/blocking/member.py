@@ -338,8 +338,7 @@ class Cluster:
         changes = Changes(self._cluster)
 
         def follow() -> None:
-            calls = (call for change in changes for call in list_calls(change) if not changes._closed)
-            call_on_this_thread(self._cluster._feed, changes, calls, watches)
+            call_on_this_thread(self._cluster._feed, changes, changes, list_calls, watches)
 
         try:
             start_application_thread(follow, "rapid subscriber")

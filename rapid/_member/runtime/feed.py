@@ -28,6 +28,7 @@ from rapid._base.log import log
 from rapid._member.runtime.causes import explain_error
 from rapid._member.runtime.conditions import Conditions
 from rapid._member.runtime.journal import Journal
+from rapid._member.runtime.services.environment import environment
 from rapid.errors import StateError
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import (
@@ -238,7 +239,10 @@ class Reader:
     def __init__(self, feed: Feed, *, first: bool = False) -> None:
         self._feed = feed
         self._first = first
-        self._waiting: deque[tuple[int, Change]] = deque()
+        self._waiting: deque[tuple[int, float, Change]] = deque()
+        self._clock = environment().clock
+        self.delay: float = 0.0
+        """The seconds that the last change had waited when it was taken."""
         self._wakers: dict[Callable[[], object], None] = {}
         """The functions that wake the waiting callers, in the order in which they began to wait."""
         self._closed = False
@@ -259,13 +263,13 @@ class Reader:
 
     def put(self, change: Change) -> None:
         """Add a change; replace all by one :class:`ViewGap` when there are too many."""
-        feed, waiting = self._feed, self._waiting
-        waiting.append((feed.published, change))
+        feed, waiting, now = self._feed, self._waiting, self._clock()
+        waiting.append((feed.published, now, change))
         if len(waiting) > feed.buffer and feed.view is not None:
-            views = sum(_views(item) for _, item in waiting)
+            views = sum(_views(item) for _, _, item in waiting)
             waiting.clear()
-            waiting.append((feed.published, ViewGap(feed.view, max(0, views - 1))))
-            waiting.extend((feed.published, later) for later in feed.since_view)
+            waiting.append((feed.published, now, ViewGap(feed.view, max(0, views - 1))))
+            waiting.extend((feed.published, now, later) for later in feed.since_view)
         self.wake()
 
     def take(self) -> Change | None:
@@ -276,11 +280,11 @@ class Reader:
             feed.wake_followers()
         if self._closed or not self._waiting or (self._first and (feed.leaving or feed.paused)):
             return None
-        number, change = self._waiting[0]
+        number, arrival, change = self._waiting[0]
         if not self._first and number > feed.released:
             return None
         self._waiting.popleft()
-        self.taken = number
+        self.taken, self.delay = number, self._clock() - arrival
         return change
 
     @property

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Collection
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Any, Literal, TypeGuard
+from typing import Any, TypeGuard
 
 from rapid._base.concurrency.calling import attempt
 from rapid._base.concurrency.tasks import create_held_task
@@ -19,11 +19,8 @@ from rapid.views.view import View
 
 FUTURE_GRACE = 3.0
 """Seconds that ``watch`` waits for an awaitable other than a coroutine. It may last as long as its member."""
-
-EXPIRED_WAITS = 2
-"""The waits in vain after which futures count as long-lived. A single one may be a write that hangs."""
-
-_Group = Endpoint | Literal["joined"] | None
+LONGEST_DELAY = 9.9
+"""Seconds that futures may delay a call. Only a restart gets there: it has two calls for one address."""
 
 
 def is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
@@ -41,117 +38,85 @@ class ReturnedFutures:
 
     A future is *settled* when it is done, or after ``FUTURE_GRACE``. A call is *due* while it waits its turn.
 
-    A call waits until the previous future of its member, or of ``batch``, has settled; other futures share
-    one ``FUTURE_GRACE``, which ends early if a member with a due call is removed.
+    A call waits until the previous future of its member, or of ``batch``, has settled. These waits cannot add
+    up: the futures of earlier views settle within one grace, and ``Lag.catch_up`` merges late views.
 
-    While a future outlasts its grace, no call waits for a future of its *group*: these may all be long-lived,
-    and the waits would add up. The futures of ``joined`` form one group, those of ``batch`` another, and so
-    do the remaining ones of each member. The waits for different groups would add up too. So after
-    ``EXPIRED_WAITS``, any overdue future lifts the wait for the previous one, until the calls have caught up.
+    Programs also rely on short futures of different members running one at a time. So a call waits for any
+    future until the waits total ``FUTURE_GRACE``, unless a future is overdue or a removal is waiting.
     """
 
     def __init__(self, feed: Feed) -> None:
         self._feed = feed
-        self._before: View | None = None
         self._view: View | None = None
-        """The view that the pending callbacks report. ``_before`` is the view before it."""
+        """The view that the pending callbacks report."""
         self._waited = 0.0
         """The seconds spent waiting for returned futures since the callbacks last caught up."""
-        self._expired = 0
-        """The number of calls that have waited in vain for the previous future since then."""
-        self._previous: dict[Endpoint | None, tuple[asyncio.Future[None], _Group]] = {}
-        """Each member's unsettled future: a future for its settling, and its group. None is ``batch``."""
-        self._overdue: dict[_Group, set[asyncio.Future[Any]]] = {}
+        self._limit = LONGEST_DELAY
+        """The value of ``_waited`` at which the pending callbacks wait no longer."""
+        self._previous: dict[Endpoint | None, asyncio.Future[None]] = {}
+        """For each member with an unsettled future, a future for its settling. None is ``batch``."""
+        self._overdue: set[asyncio.Future[Any]] = set()
+        self._has_warned = False
 
-    def on_view(self, view: View) -> None:
-        """Record the view that the next callbacks report."""
-        self._before, self._view = self._view, view
-
-    def on_caught_up(self) -> None:
-        """Reset the time spent waiting for callbacks' futures, because all changes have been delivered."""
-        self._waited, self._expired = 0.0, 0
+    def on_change(self, view: View | None, delay: float, *, had_caught_up: bool) -> None:
+        """Record the view that the next callbacks report, and the seconds that it has waited for them."""
+        self._view, self._waited = view, 0.0 if had_caught_up else self._waited
+        self._limit = max(0.0, self._waited - delay) + LONGEST_DELAY
 
     async def wait_before(self, call: Call) -> None:
-        """Delay a ``watch`` callback until the previous callback's future for the same member is done.
-
-        A ``batch`` callback waits for the previous ``batch`` instead. A future is not awaited beyond
-        ``FUTURE_GRACE``.
-        """
-        if self._overdue and self._expired >= EXPIRED_WAITS:
-            return
-        if (previous := self._previous.get(_find_key(call))) is not None:
-            settled, group = previous
-            if group not in self._overdue:
-                await asyncio.wait([settled])
-                self._expired += group in self._overdue
+        """Delay a call until the previous future of the same member, or of ``batch``, has settled."""
+        if (settled := self._previous.get(_find_key(call))) is not None:
+            await self._wait([settled], self._limit - self._waited)
 
     async def wait_after(self, call: Call, result: Awaitable[Any], due: Collection[Call]) -> None:
-        """Wait for the awaitable that a ``watch`` callback has returned, before the next callback runs.
-
-        These waits total at most ``FUTURE_GRACE`` seconds until the callbacks have caught up. ``due`` has the
-        remaining calls for the same view.
-        """
-        callback, argument = call
-        future = result if asyncio.isfuture(result) else create_held_task(self._finish(callback, result))
+        """Wait for the awaitable that a call has returned. ``due`` has the remaining calls of its view."""
+        future = result if asyncio.isfuture(result) else create_held_task(self._finish(call[0], result))
         if future.done():
-            self._check(callback, future)
+            self._check(call[0], future)
             return
-        is_join = isinstance(argument, Member) and (self._before is None or argument not in self._before)
-        group: _Group = "joined" if is_join else _find_key(call)
-        if group in self._overdue:
-            self._keep(future, group)
+        if future in self._overdue:
             return
-        ends = [self._follow(call, future, group)]
-        if self._waited >= FUTURE_GRACE:
+        settled = self._follow(call, future)
+        if self._overdue or self._waited >= FUTURE_GRACE:
             return
-        if due:
-            ends.append(create_held_task(self._wait_for_removal(due)))
-        now = asyncio.get_running_loop().time
-        began = now()
+        removals = [create_held_task(self._wait_for_removal(due))] if due else []
         try:
-            await asyncio.wait(ends, timeout=FUTURE_GRACE - self._waited, return_when=asyncio.FIRST_COMPLETED)
+            await self._wait([settled, *removals], FUTURE_GRACE - self._waited)
         finally:
-            self._waited += now() - began
-            for removal in ends[1:]:
+            for removal in removals:
                 removal.cancel()
 
-    def _follow(self, call: Call, future: asyncio.Future[Any], group: _Group) -> asyncio.Future[None]:
+    async def _wait(self, ends: list[asyncio.Future[None]], seconds: float) -> None:
+        now = asyncio.get_running_loop().time
+        began = now()
+        await asyncio.wait(ends, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        self._waited += now() - began
+
+    def _follow(self, call: Call, future: asyncio.Future[Any]) -> asyncio.Future[None]:
         """Return a future that completes when ``future`` is done, or after ``FUTURE_GRACE``."""
         callback, key, loop = call[0], _find_key(call), asyncio.get_running_loop()
-        settled: asyncio.Future[None] = loop.create_future()
-        self._previous[key] = settled, group
+        settled = self._previous[key] = loop.create_future()
 
         def settle(_: object = None) -> None:
             if settled.done():
                 return
             timer.cancel()
             settled.set_result(None)
-            if self._previous.get(key) == (settled, group):
+            if self._previous.get(key) is settled:
                 del self._previous[key]
             if future.done():
                 self._check(callback, future)
                 return
-            if not self._overdue:
+            if not self._has_warned:
+                self._has_warned = True
                 remedy = "later calls go on; await the future in an async function, or do not return it"
                 report_slow_call(callback, FUTURE_GRACE, remedy)
-            self._keep(future, group)
+            self._overdue.add(future)
+            future.add_done_callback(self._overdue.discard)
 
         timer = loop.call_later(FUTURE_GRACE, settle)
         future.add_done_callback(settle)
         return settled
-
-    def _keep(self, future: asyncio.Future[Any], group: _Group) -> None:
-        """Track a callback's unfinished future, for which later callbacks no longer wait, until it ends."""
-        futures = self._overdue.setdefault(group, set())
-
-        def forget(_: object) -> None:
-            futures.remove(future)
-            if not futures:
-                del self._overdue[group]
-
-        if future not in futures:
-            futures.add(future)
-            future.add_done_callback(forget)
 
     def _check(self, callback: object, future: asyncio.Future[Any]) -> None:
         if not future.cancelled() and (error := future.exception()) is not None:

@@ -1,17 +1,21 @@
-"""Warns of a subscriber's call that is slow, and of many calls that add up to a long delay."""
+"""Warns of a subscriber's call that is slow, or of many that add up, and lets ``watch`` catch up."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from logging import WARNING
 
 from rapid._base.log import log
 from rapid._member.runtime.feed import Feed, Reader
 from rapid._member.runtime.services.clock import clock
+from rapid.views.view import Change, View, ViewChange, ViewGap
 
 SLOW_CALL = 30.0
 """Seconds after which an awaited callback gets a warning, because all later calls wait for it."""
 FAR_BEHIND = 30.0
 """Seconds that a change may wait for its calls without a warning."""
+MERGE_AFTER = 3.0
+"""Seconds that a view may wait for the calls of ``watch`` before it is merged with the later views."""
 
 
 class Lag:
@@ -22,19 +26,38 @@ class Lag:
         self._newest, self._since = -1, 0.0
         """A change's number and a time at which it was the newest. All changes up to it are that old."""
         self._has_warned = False
+        self._callback: object = None
+        self.view: View | None = None
+        """The view that :meth:`catch_up` has returned last."""
 
     def check(self, callback: object) -> None:
         """Warn if the change that ``callback`` is about to receive has waited for over ``FAR_BEHIND``."""
+        self._callback = callback
         if self._reader.taken > self._newest:
             self._newest, self._since = self._feed.published, clock()
-        elif not self._has_warned and (seconds := clock() - self._since) > FAR_BEHIND:
-            self._has_warned = True
+        elif (seconds := clock() - self._since) > FAR_BEHIND:
+            self._warn(seconds, "start long work as a task, or use cluster.views(newest_only=True)")
+
+    def catch_up(self, change: Change) -> Change:
+        """Return the change that was just taken; after ``MERGE_AFTER``, as one with all waiting views."""
+        if not isinstance(change, ViewChange | ViewGap):
+            return change
+        with self._feed.lock:
+            waiting = iter(self._reader.take, None) if (delay := self._reader.delay) > MERGE_AFTER else ()
+            views = [one for one in (change, *waiting) if isinstance(one, ViewChange | ViewGap)]
+        before, self.view = self.view, views[-1].view
+        if before is None or len(views) == 1:
+            return views[-1]
+        self._warn(delay, "watch reports the waiting views as one; use subscribe if you need each view")
+        merged = self.view.since(before)
+        causes = {gone.node_id: gone for one in views if isinstance(one, ViewChange) for gone in one.removed}
+        return replace(merged, removed=tuple(causes.get(gone.node_id, gone) for gone in merged.removed))
+
+    def _warn(self, seconds: float, remedy: str) -> None:
+        if not self._has_warned:
+            self._has_warned, name, seconds = True, repr(self._callback), round(seconds, 1)
             log.report(
-                WARNING,
-                "a subscriber has fallen behind",
-                callback=repr(callback),
-                seconds=round(seconds, 1),
-                remedy="start long work as a task, or use cluster.views(newest_only=True)",
+                WARNING, "a subscriber has fallen behind", callback=name, seconds=seconds, remedy=remedy
             )
 
     def on_slow_call(self, callback: object) -> None:

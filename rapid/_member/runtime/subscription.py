@@ -32,7 +32,7 @@ from rapid._member.runtime.returned_futures import ReturnedFutures, is_operation
 from rapid._member.runtime.slow_subscribers import SLOW_CALL, Lag
 from rapid.errors import StateError
 from rapid.views.differences import Call
-from rapid.views.view import Change, ViewChange, ViewGap
+from rapid.views.view import Change
 
 Callback = Callable[[Change], Awaitable[None] | None]
 ListCalls = Callable[[Change], Iterable[Call]]
@@ -198,11 +198,11 @@ class Subscription:
         self._sentinel.relief.set()
 
     async def _take_change(self) -> None:
-        if self._changes.taken == self._feed.published:
-            self._futures.on_caught_up()
+        had_caught_up = self._changes.taken == self._feed.published
         change = await anext(self._changes)
-        if isinstance(change, ViewChange | ViewGap):
-            self._futures.on_view(change.view)
+        if self._watches is not None:
+            delay, change = self._changes.delay, self._lag.catch_up(change)
+            self._futures.on_change(self._lag.view, delay, had_caught_up=had_caught_up)
         self._due.extend(self._list_calls(change))
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
@@ -244,10 +244,12 @@ class Subscription:
 
 
 def call_on_this_thread(
-    feed: Feed, reader: Reader, calls: Iterable[Call], watches: WatchCalls | None
+    feed: Feed, reader: Reader, changes: Iterable[Change], list_calls: ListCalls, watches: WatchCalls | None
 ) -> None:
     """Make the calls of a subscription of :mod:`rapid.blocking`, until they end."""
     lag = Lag(feed, reader)
+    changes = changes if watches is None else map(lag.catch_up, changes)
+    calls = (call for change in changes for call in list_calls(change) if not reader._closed)
     try:
         for callback, argument in calls:
             lag.check(callback)

@@ -235,14 +235,15 @@ async def test_futures_of_one_member_or_of_batch_never_overlap_so_the_newest_vie
     await other.update(metadata={"a": "b"})
     for value in range(8):
         await watcher.update(metadata={"key": str(value)})
-    await network.until(lambda: len(steps) == 16)
-    assert steps == [(step, value) for value in range(8) for step in ("begun", "written")]
+    await network.until(lambda: ("written", 7) in steps, timeout=10)
+    values = sorted({value for _, value in steps})
+    assert steps == [(step, value) for value in values for step in ("begun", "written")]
 
 
 @pytest.mark.parametrize("replaces", [False, True])
 @pytest.mark.parametrize("kind", ["updated", "batch"])
 @virtual
-async def test_long_lived_futures_hold_up_the_calls_only_once(network, kind, replaces):
+async def test_the_waits_for_long_lived_futures_do_not_add_up(network, kind, replaces):
     (watcher, other), times, running = await network.start(2), [], []
 
     def start_polling(_):
@@ -258,7 +259,7 @@ async def test_long_lived_futures_hold_up_the_calls_only_once(network, kind, rep
         await other.update(metadata={"key": str(value)})
         await asyncio.sleep(0.5)
     await other.leave()
-    await network.until(lambda: removed, timeout=1)
+    await network.until(lambda: removed, timeout=6)
     assert times[1] - times[0] == pytest.approx(3, abs=0.01)
     assert len(find_warnings(network, "delays all later calls")) == 1
 
@@ -313,13 +314,18 @@ async def test_the_futures_of_many_members_updates_do_not_add_up_and_their_error
 
 
 @virtual
-async def test_futures_that_last_as_long_as_their_members_do_not_delay_their_updates(network):
+async def test_futures_that_last_as_long_as_their_members_delay_their_updates_only_once(network):
     watcher, seen = await network.add(), []
     watcher.watch(joined=lambda _: asyncio.Future(), updated=seen.append)
     await network.until(lambda: find_warnings(network, "delays all later calls"))
     for _ in range(3):
         await (await network.add()).update(metadata={"a": "b"})
-    await network.until(lambda: len(seen) == 3, timeout=0.5)
+    await network.until(lambda: len(seen) == 1, timeout=3)
+    await asyncio.sleep(10)
+    seen.clear()
+    for member in network.members:
+        await member.update(metadata={"a": "c"})
+    await network.until(lambda: len(seen) == 4, timeout=0.5)
 
 
 @pytest.mark.parametrize(("pause", "warnings"), [(0.1, 1), (5.1, 0)])

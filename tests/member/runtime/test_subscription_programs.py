@@ -62,7 +62,7 @@ async def test_a_future_may_last_until_the_removal_of_its_member(network, kind):
     )
     await network.until(lambda: len(futures) == 4, timeout=4)
     await other.leave()
-    await network.until(lambda: len(futures) == 3, timeout=1)
+    await network.until(lambda: len(futures) == 3, timeout=3)
     await member.close()
     assert not any(future.done() for future in futures.values())
     assert not member.stats["callbacks_failed"]

@@ -1,0 +1,129 @@
+"""However long the work of its callbacks takes, ``watch`` keeps it in order and stays close to the view."""
+
+import asyncio
+import itertools
+import random
+import threading
+from collections import defaultdict
+
+import pytest
+
+import rapid
+from rapid.testing import virtual
+from tests.features.work.test_leftovers import find_warnings
+from tests.support.waiting import wait_until
+
+SHORT = (0.0, 0.3, 1.0, 2.0, 2.9)
+LONG = (3.5, 8.0, 1000.0)
+
+
+@pytest.mark.parametrize("durations", [SHORT, SHORT * 3 + LONG, LONG], ids=["short", "mixed", "long"])
+@pytest.mark.parametrize("reuses_addresses", [False, True])
+@virtual(seeds=2)
+async def test_futures_of_any_duration_keep_order_and_pace(network, durations, reuses_addresses):
+    (watcher, *others), chance = await network.start(4), random.Random(network.seed)
+    arrivals, calls, pool, begun = {}, [], {}, defaultdict(list)
+
+    def write(key):
+        loop, seconds = asyncio.get_running_loop(), chance.choice(durations) * chance.uniform(0.9, 1)
+        begun[key].append((network.now, seconds))
+        loop.call_later(seconds, (future := loop.create_future()).set_result, None)
+        return future
+
+    def store(member):
+        pool[member.endpoint] = member
+        return write(member.node_id)
+
+    def remove(member):
+        del pool[member.endpoint]
+        return write(member.node_id)
+
+    def batch(change):  # the last call of its view, and so the latest
+        assert set(pool.values()) == set(change.view.members)
+        calls.append((change.view.version, network.now))
+        return write(None)
+
+    watcher.subscribe(lambda change: arrivals.setdefault(change.view.version, network.now) and None)
+    watcher.watch(joined=store, updated=store, removed=remove, batch=batch)
+    for step in range(30):
+        if chance.random() < 0.2:
+            await (leaver := others.pop(chance.randrange(3))).leave()
+            others.append(await network.add(leaver.endpoint if reuses_addresses else None))
+        else:
+            await chance.choice(others).update(metadata={"step": str(step)})
+        await asyncio.sleep(chance.choice((0, 0, 0.1, 0.5, 2)))
+    await asyncio.sleep(10)
+
+    assert (set(pool.values()), watcher.stats["callbacks_failed"]) == (set(watcher.view.members), 0)
+    for version, arrival in arrivals.items():
+        assert next(at for reported, at in calls if reported >= version) - arrival < 10
+    for futures in begun.values():
+        for (start, seconds), (following, _) in itertools.pairwise(futures):
+            assert following - start > min(seconds, 3) - 0.001
+
+
+@pytest.mark.parametrize("wrap", [asyncio.gather, lambda coroutine: coroutine], ids=["future", "coroutine"])
+@pytest.mark.parametrize(("seconds", "keeps_up"), [(0.25, True), (1, False)])
+@virtual
+async def test_only_a_watcher_that_falls_behind_skips_views(network, wrap, seconds, keeps_up):
+    (watcher, leaver), changes = await network.start(2), []
+    first = watcher.view.version
+    watcher.watch(batch=lambda change: changes.append(change) or wrap(asyncio.sleep(seconds)))
+    for step in range(9):
+        await watcher.update(metadata={"step": str(step)})
+    await leaver.leave()
+    await network.until(lambda: changes[-1].view.size == 1, timeout=6)
+    assert (len(changes) == watcher.view.version - first + 1) == keeps_up
+    assert [gone.left for gone in changes[-1].removed] == [True]
+    assert len(find_warnings(network, "has fallen behind")) == (not keeps_up)
+
+
+@virtual
+async def test_a_restart_waits_for_the_future_of_its_removal(network):
+    (watcher, other, _), steps = await network.start(3), []
+
+    async def write(step):
+        steps.append(await asyncio.sleep(2.9 if step == "removed" else 0, step))
+
+    watcher.watch(
+        joined=lambda _: asyncio.gather(write("joined")), removed=lambda _: asyncio.gather(write("removed"))
+    )
+    for _ in range(2):
+        await other.leave()
+        other = await network.add(other.endpoint)
+    await asyncio.sleep(10)
+    assert steps[3:] == ["removed", "joined"] * 2
+
+
+@virtual
+async def test_merged_views_still_report_a_restart_at_the_same_address(network):
+    (watcher, other, _), calls, release = await network.start(3), [], asyncio.Event()
+
+    async def batch(_):
+        await release.wait()
+
+    watcher.watch(
+        joined=lambda one: calls.append(("joined", one.node_id)),
+        removed=lambda one: calls.append(("removed", one.node_id)),
+        batch=batch,
+    )
+    await other.leave()
+    await (await network.add()).leave()
+    successor = await network.add(other.endpoint)
+    await asyncio.sleep(4)
+    release.set()
+    await asyncio.sleep(1)
+    assert calls[3:] == [("removed", other.node_id), ("joined", successor.node_id)]
+
+
+def test_a_watcher_on_a_thread_that_falls_behind_skips_views(monkeypatch):
+    versions, release = [], threading.Event()
+    monkeypatch.setattr("rapid._member.runtime.slow_subscribers.MERGE_AFTER", 0)
+    with rapid.blocking.Cluster("127.0.0.1:0") as member:
+        member.watch(batch=lambda change: versions.append(change.view.version) or release.wait(30))
+        wait_until(lambda: versions)
+        for step in range(3):
+            member.update(metadata={"step": str(step)})
+        release.set()
+        wait_until(lambda: versions[-1] == member.view.version)
+    assert versions == [1, 4]
