@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
+from functools import wraps
 from typing import Any, Self, TypeVar, cast
 
 from rapid._base.callables import require_function
+from rapid._base.concurrency.waiting import Event
 from rapid.blocking.member import Cluster, unwrap
 from rapid.blocking.work import ThreadBlock, on_thread
 from rapid.durations import Duration
@@ -34,22 +36,31 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
     ) -> None:
         from rapid._features.messaging import block  # imported lazily for a faster start
 
-        member = unwrap(cluster)
-        for field, function, count in (("handle", handle, 2), ("missed", missed, 0)):
-            if function is not None:  # the async context sees only the wrapper
-                require_function(field, function, count, "a plain function")
-        self._messages = block.messages(
-            member,
-            name,
-            on_thread("handle", handle, stops=False),
-            missed=on_thread("missed", missed, stops=False),
-            queue_limit=queue_limit,
-        )
+        member, self._has_entered = unwrap(cluster), Event()
+        handler, on_loss = self._wrap("handle", handle, 2), self._wrap("missed", missed, 0)
+        self._messages = block.messages(member, name, handler, missed=on_loss, queue_limit=queue_limit)
         self._block = ThreadBlock(member, self._messages)
 
+    def _wrap(self, field: str, function: Callable[..., object] | None, count: int) -> Any:
+        """Return an async function that calls ``function`` on a thread, once ``with`` has bound its name."""
+        if function is None:
+            return None
+        require_function(field, function, count, "a plain function")  # the async context sees only a wrapper
+        on_thread(field, function)  # refuses an async function
+
+        @wraps(function, updated=())
+        def call(*arguments: object) -> object:
+            self._has_entered.wait()
+            return function(*arguments)
+
+        return on_thread(field, call, stops=False)
+
     def __enter__(self) -> Self:
-        self._block.__enter__()
-        return self
+        try:
+            self._block.__enter__()
+            return self
+        finally:
+            self._has_entered.set()
 
     def __exit__(self, *exception: Any) -> None:
         """Send what was published, and wait for the handlers. Nothing happens in a forked child."""

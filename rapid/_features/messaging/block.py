@@ -125,6 +125,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._missed = missed
         self._queue_limit = queue_limit
         self._entered = self._open = self._has_stopped = False
+        self._is_usable = asyncio.Event()
+        """Set when entering ends. Until then a handler could not use the name that ``as`` binds."""
         self._following: asyncio.Task[None] | None = None
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._calls: dict[asyncio.Task[Any], None] = {}
@@ -168,6 +170,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             await self._stop()
             raise
         self._inbox.entering = False
+        self._is_usable.set()
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
@@ -204,7 +207,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         """Send a message to all listeners, this member included. It never waits; any thread may call it.
 
         Raises:
-            StateError: The context is not entered, or the member is closed.
+            StateError: The context is not entered or is exiting, or the member is closed.
             TypeError: The payload is not bytes.
             ValueError: The payload exceeds 64 MiB.
         """
@@ -310,6 +313,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     def _require_open(self) -> None:
         self._services.require_same_process()
         if not self._open:
+            if self._entered and (not self._has_stopped or self._tasks or self._calls):
+                raise StateError(f"{self!r} is exiting: its last handlers still run, but nothing can be sent")
             raise StateError(f"{self!r} can be used only inside its context")
 
     def _require_running(self) -> None:
@@ -368,6 +373,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         assert self._handle is not None, "only a block with a handler takes calls"
         self._calls[task] = None
         try:
+            await self._is_usable.wait()
             with isolate():
                 response, failure = await attempt(self._handle, sender, request[len(_ANY_PROCESS) :])
             if failure is not None:
@@ -396,6 +402,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     async def _run(self, function: Callable[..., object], *arguments: object) -> bool:
         """Call a function of the application, and return whether it has succeeded."""
+        await self._is_usable.wait()
         with isolate():
             _, error = await attempt(function, *arguments)
         if error is None:

@@ -1,0 +1,75 @@
+"""A handler can use its context from its first call, and learns why it cannot while the context exits."""
+
+import asyncio
+import queue
+import threading
+
+import pytest
+
+import rapid
+from rapid import blocking
+from rapid._features.messaging.exchange import Exchange
+from rapid.testing import virtual
+
+
+@pytest.mark.parametrize("kind", ["message", "call"])
+@virtual
+async def test_no_handler_runs_before_a_slow_entry_has_ended(network, kind):
+    (sender, silent, newcomer), peers, seen = await network.start(3), None, []
+
+    async def send(early):
+        await asyncio.sleep(0.3)
+        early.publish(b"") if kind == "message" else await early.call(newcomer.me, b"")
+
+    async with rapid.messages(sender, "topic") as early:
+        network.cut(silent, newcomer)  # entering waits for its answer
+        sending = asyncio.create_task(send(early))
+        async with rapid.messages(newcomer, "topic", lambda *_: seen.append(peers)) as peers:
+            await sending
+            await network.until(lambda: seen, timeout=0.1)
+    assert seen == [peers]
+
+
+def test_no_handler_on_a_thread_runs_before_the_entry_has_returned(monkeypatch):
+    seen, greet, enter = queue.SimpleQueue(), Exchange.greet, blocking.work.ThreadBlock.__enter__
+    peers, is_handled = None, threading.Event()
+
+    async def greet_and_receive(exchange, seconds):
+        await greet(exchange, seconds)
+        exchange.publish(b"early")
+
+    def enter_slowly(block):
+        enter(block)
+        is_handled.wait(0.3)
+
+    def handle(sender, payload):
+        if payload == b"early":
+            seen.put(peers and peers.call(sender, b"echo"))
+            is_handled.set()
+        return payload
+
+    monkeypatch.setattr(Exchange, "greet", greet_and_receive)
+    monkeypatch.setattr(blocking.work.ThreadBlock, "__enter__", enter_slowly)
+    with blocking.Cluster("127.0.0.1:0") as member, blocking.messages(member, "topic", handle) as peers:
+        assert seen.get(timeout=30) == b"echo"
+
+
+@pytest.mark.parametrize("seconds", [1, 60], ids=["finishes", "is cancelled"])
+@pytest.mark.parametrize("method", ["publish", "gather", "flush"])
+@virtual
+async def test_a_handler_is_told_that_its_context_exits(network, method, seconds):
+    member, errors = await network.add(), []
+
+    async def handle(sender, payload):
+        try:
+            await asyncio.sleep(seconds)
+        finally:
+            with pytest.raises(rapid.StateError, match="is exiting") as raised:
+                await (peers.flush() if method == "flush" else getattr(peers, method)(b""))
+            errors.append(raised.value)
+
+    async with rapid.messages(member, "topic", handle) as peers:
+        peers.publish(b"")
+    assert len(errors) == 1
+    with pytest.raises(rapid.StateError, match="inside its context"):
+        peers.publish(b"")
