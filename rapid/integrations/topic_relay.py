@@ -15,11 +15,11 @@ import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import rapid
 from rapid._base.concurrency.green import find_subprocess
+from rapid._base.system.processes import find_python
 from rapid._member.runtime.services import services_of
 from rapid.errors import RapidError, StateError
 from rapid.integrations.topic_member import Outcome, TopicMember
@@ -71,7 +71,7 @@ class Relay:
         with theirs:
             # in a session of its own, so that Ctrl-C or Ctrl-Z of the job does not make it a failed member
             process = find_subprocess().Popen(  # asyncio's would need a watcher thread, and its own loop
-                [_find_python(), "-P", "-c", f"from {__name__} import main; main()"],
+                [find_python(), "-P", "-c", f"from {__name__} import main; main()"],
                 stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
@@ -103,13 +103,6 @@ async def _describe(like: rapid.Cluster) -> dict[str, Any]:
         running = [services.endpoint] if services.is_bound else []
         options["seeds"] = [*await setup.list_seeds(), *running] or [setup.listen]
     return options
-
-
-def _find_python() -> str:
-    """Return an interpreter. Where one is embedded, as in uWSGI, ``sys.executable`` names the server."""
-    if Path(sys.executable).name.startswith(("python", "pypy")):
-        return sys.executable
-    return str(Path(sys.exec_prefix, "bin", f"python3.{sys.version_info.minor}"))
 
 
 async def _write(writer: asyncio.StreamWriter, value: object) -> None:

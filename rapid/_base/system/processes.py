@@ -26,7 +26,8 @@ _OPEN_MAX = 10240
 
 def find_python() -> str:
     """Return the path of a Python interpreter, even where ``sys.executable`` is a server such as uWSGI."""
-    if os.path.basename(sys.executable).startswith(("python", "pypy")):
+    is_frozen = getattr(sys, "frozen", False)  # then the executable is the application, whatever its name
+    if not is_frozen and os.path.basename(sys.executable or "").startswith(("python", "pypy")):
         return sys.executable
     return os.path.join(sys.exec_prefix, "bin", f"python3.{sys.version_info.minor}")
 

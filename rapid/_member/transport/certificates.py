@@ -30,6 +30,8 @@ _WRONG_PURPOSE = 26
 _accepted: set[tuple[Doubt, ...]] = {()}
 """The sets of doubts that gRPC has already been tried with, so that a renewal needs no new trial
 handshake."""
+_answers: dict[int, bool | str] = {}
+"""gRPC's answers by the hash of the contents, because a member checks rejected files at each connection."""
 
 
 class Files(Protocol):
@@ -45,19 +47,23 @@ class Files(Protocol):
     def mutual(self) -> bool: ...
 
 
-def names_in(tls: Files, contents: Contents, is_reload: bool = False) -> Findings:
+def names_in(tls: Files, contents: Contents, is_reload: bool = False, may_block: bool = True) -> Findings:
     """Return the names and dates of the certificate; raise :class:`TLSError` when a file is not valid.
 
     ``contents`` are the contents of the files. OpenSSL reads the certificate and the key from the files
-    again.
+    again. Without ``may_block``, files that need a trial handshake raise ``BlockingIOError``.
     """
     server, client = (_context(tls, contents, server_side=server_side) for server_side in (True, False))
     findings, doubts = _try_handshake(server, client, tls, Bundle(*contents[:2], time.time()))
     if doubts in _accepted:
         return findings
-    from rapid._member.transport.trial import ask_grpc  # an ordinary start does without its imports
+    if (answer := _answers.get(hash(contents))) is None:
+        if not may_block:
+            raise BlockingIOError
+        from rapid._member.transport.trial import ask_grpc  # an ordinary start does without its imports
 
-    if (answer := ask_grpc(contents)) is not True:
+        answer = _answers[hash(contents)] = ask_grpc(contents)
+    if answer is not True:
         field, problem = doubts[0]
         problem = f"{os.fspath(getattr(tls, field))} {problem}"
         if answer is False:

@@ -6,9 +6,11 @@ import logging
 import os
 import time
 from collections import Counter
+from contextlib import suppress
 from typing import Any
 
 from rapid._base.concurrency.originals import Lock
+from rapid._base.concurrency.threads import start_thread
 from rapid._base.grpc_import import grpc
 from rapid._base.log import log
 from rapid._member.transport.tls import TLS, Material, Name, covers, fingerprint_files, load, names_of
@@ -35,7 +37,7 @@ class Credentials:
     Raises :class:`TLSError` when the files are not valid at the start.
     """
 
-    def __init__(self, tls: TLS, stats: Counter[str]) -> None:
+    def __init__(self, tls: TLS, stats: Counter[str], *, may_block: bool = True) -> None:
         self.tls = tls
         # only this class changes these counters, with the lock held
         self._stats = stats
@@ -43,9 +45,10 @@ class Credentials:
         self._host: str | None = None
         self._fingerprints = fingerprint_files(tls)
         self._refused = self._fingerprints
-        self._newest = self._served = self._dialled = load(tls)
+        self._newest = self._served = self._dialled = load(tls, may_block=may_block)
         self._channel = self._for_channels()
         self._next_warning = 0.0
+        self._is_trying = False
         self.rejection: str | None = None
         """Why the changed files on disk were rejected; None while the files on disk are in use."""
 
@@ -133,8 +136,13 @@ class Credentials:
             self.rejection = None
             return
         try:
-            found = load(self.tls, is_reload=True)
+            found = load(self.tls, is_reload=True, may_block=False)
             self._check(found)
+        except BlockingIOError:
+            if not self._is_trying:
+                with suppress(RuntimeError):  # no thread is left; the next connection tries again
+                    start_thread(self._try_files, "rapid trial")
+                    self._is_trying = True
         except TLSError as problem:
             self.rejection = str(problem)
             if seen != self._refused:
@@ -152,6 +160,17 @@ class Credentials:
             self._newest, self.rejection = found, None
             self._stats["certificates_reloaded"] += 1
             log.info(RELOADED, certificate=os.fspath(self.tls.certificate))
+
+    def _try_files(self) -> None:
+        """Run the trial handshake, which takes seconds, without the lock. Then reload with its answer."""
+        try:
+            with suppress(TLSError):  # the reload reports it
+                load(self.tls, is_reload=True)
+        finally:
+            with self._lock:
+                self._is_trying = False
+        with self._lock:
+            self._reload_if_changed()
 
     def _check(self, found: Material) -> None:
         host = self.tls.server_name or self._host

@@ -233,7 +233,7 @@ def _from_file(field: str, given: object) -> SecretTLS:
     return _from_secrets(field, secrets, os.path.abspath(path) if os.path.isfile(path) else None, fingerprint)
 
 
-def load(tls: TLS, *, is_reload: bool = False) -> Material:
+def load(tls: TLS, *, is_reload: bool = False, may_block: bool = True) -> Material:
     """Read the files; raise :class:`TLSError` when they cannot be used, or are just being replaced."""
     if isinstance(tls, SecretTLS):
         if tls.file is None or _fingerprint(tls.file) == tls.fingerprint:
@@ -250,11 +250,11 @@ def load(tls: TLS, *, is_reload: bool = False) -> Material:
     bundle = Bundle(ca, certificate, time.time())
     used = bundle.drop_outdated(ca), bundle.drop_outdated(certificate), key
     try:
-        dns, addresses, *validity = names_in(tls, used, is_reload)
+        dns, addresses, *validity = names_in(tls, used, is_reload, may_block)
     except TLSError:
         if used != before:
             # the issuer may be a dropped authority, whose dates are then the cause
-            names_in(tls, before, is_reload)
+            names_in(tls, before, is_reload, may_block)
         raise
     # OpenSSL takes the chain and the key from their files only, and may have read something else
     if _read(tls) != before:

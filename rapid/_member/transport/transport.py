@@ -41,6 +41,7 @@ from rapid._member.transport import untraced
 from rapid._member.transport.aliases import Aliases
 from rapid._member.transport.busy_peers import RUNS_METHOD, BusyPeers
 from rapid._member.transport.capacity import Capacity, Openings, capacity
+from rapid._member.transport.daemon_thread import on_daemon_thread
 from rapid._member.transport.free_port import try_bind
 from rapid._member.transport.grpc_options import Options, server_options
 from rapid._member.transport.handshake import CLOSED, explain_closure, handshake_problem, is_closure
@@ -220,21 +221,24 @@ class Transport:
         """
         return SLOWEST_REFUSAL if self._virtual is None else 0.0
 
-    def load_credentials(self) -> None:
+    def load_credentials(self, *, may_block: bool = True) -> None:
         """Prepare :meth:`dial`. Raises :class:`TLSError` when the certificates are not valid."""
         require_usable()
         if self.tls is not None:
             # imported only when TLS is used
             from rapid._member.transport.credentials import Credentials
 
-            self._credentials = Credentials(self.tls, self.stats)
+            self._credentials = Credentials(self.tls, self.stats, may_block=may_block)
 
     async def bind(self, listen: Endpoint) -> Endpoint:
         """Bind the port, and return the endpoint with the actual port.
 
         Raises :class:`BindError`, and :class:`TLSError` when the certificates are not valid.
         """
-        self.load_credentials()
+        try:
+            self.load_credentials(may_block=False)
+        except BlockingIOError:  # the files have changed since TLS(), and need a trial handshake
+            await on_daemon_thread(self.load_credentials)
         self._virtual = virtual_hosts.get(listen.host)
         if self._virtual is not None:
             if self.tls is not None:

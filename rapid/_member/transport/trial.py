@@ -9,7 +9,6 @@ from __future__ import annotations
 import pickle
 import sys
 from contextvars import Context
-from functools import lru_cache
 
 from rapid._base.concurrency.green import find_subprocess
 from rapid._base.system.processes import find_python
@@ -36,7 +35,6 @@ os._exit(0)
 """
 
 
-@lru_cache(4)  # a member checks rejected files again at each connection
 def ask_grpc(contents: tuple[bytes, bytes, bytes]) -> bool | str:
     """Try a gRPC handshake with this authority, certificate and key in a subprocess.
 
