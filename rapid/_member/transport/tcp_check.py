@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import sys
 from collections.abc import Sequence
 
 from rapid._base.system import SLOWEST_REFUSAL
@@ -42,6 +43,8 @@ async def _connects(address: str, port: int) -> bool:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as trial:
         trial.setblocking(False)
+        if sys.platform != "win32":  # without it, TIME_WAIT keeps a member from listening on the local port
+            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             await asyncio.get_running_loop().sock_connect(trial, (address, port))
         except ConnectionRefusedError:
