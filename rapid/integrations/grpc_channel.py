@@ -38,8 +38,8 @@ _OPTIONS = ("timeout", "metadata", "credentials", "wait_for_ready", "compression
 def target(member: Member, key: str) -> str | None:
     """Return the address of a member's service, as ``host:port``, from its metadata under ``key``.
 
-    The metadata has ``host:port``, or only a port. A port alone or a wildcard, as in ``[::]:50051``, means
-    the member's own host. Returns None when the value is missing or invalid.
+    The metadata has ``host:port``, or only a port. A port alone or a wildcard, as in ``[::]:50051`` or
+    ``:50051``, means the member's own host. Returns None when the value is missing or invalid.
     """
     found = service_address(member, key)
     return None if found is None else str(found)
@@ -204,7 +204,8 @@ class FollowingChannel(_ChannelMethods):
         interceptors: Client interceptors of ``grpc.aio``, for the calls to all members.
         credentials: The credentials for the channels to the members. Without them the channels are insecure.
         options: The options for the channels to the members. Variables such as ``http_proxy`` are ignored
-            unless ``("grpc.enable_http_proxy", 1)`` is among them.
+            unless ``("grpc.enable_http_proxy", 1)`` is among them. A backend that is down is tried every
+            second, unless they set ``grpc.max_reconnect_backoff_ms``.
         grace: Seconds that a call may continue after its member was removed from the view. It then fails with
             ``UNAVAILABLE``.
 
@@ -244,9 +245,13 @@ class FollowingChannel(_ChannelMethods):
         self._role = role
         self._credentials = credentials
         self._options = tuple(options)
-        if not {"grpc.enable_http_proxy", "grpc.http_proxy"} & {name for name, _ in self._options}:
+        given = dict(self._options)
+        if not {"grpc.enable_http_proxy", "grpc.http_proxy"} & given.keys():
             # members reach each other directly, whatever http_proxy says
             self._options += (("grpc.enable_http_proxy", 0),)
+        if "grpc.max_reconnect_backoff_ms" not in given:
+            # gRPC's pauses grow to 120 s, and would outlast the view that shows a backend's return
+            self._options += (("grpc.max_reconnect_backoff_ms", 1000),)
         self._grace = grace
         self._providers: _Providers | None = None
         self._channels: dict[str, Backend] = {}

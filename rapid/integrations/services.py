@@ -10,6 +10,7 @@ from rapid._base.log import log
 from rapid.overlay.member import Endpoint, Member
 
 _URL_HOST = re.compile(r"(?<=://)(\[[^]]*\]|[^:/?#]*)")
+_SHORT_WILDCARD = re.compile(r"^(\s*|\w+://)(|\*|0|::)(?=:\d+\s*(?:/|$))")
 
 
 def service_address(member: Member, key: str) -> Endpoint | None:
@@ -17,7 +18,7 @@ def service_address(member: Member, key: str) -> Endpoint | None:
 
     Returns None when the value is missing or invalid, so that one member cannot hide the others.
     """
-    text = member.metadata.get(key, "")
+    text = _read(member, key)
     try:
         found = Endpoint.parse(text) if ":" in text else Endpoint.checked(member.endpoint.host, int(text))
     except ValueError:
@@ -29,7 +30,7 @@ def service_address(member: Member, key: str) -> Endpoint | None:
 
 def service_url(member: Member, key: str) -> str:
     """Return the URL under ``key``, or "". A wildcard in it is replaced by the member's own host."""
-    url, own = member.metadata.get(key, ""), member.endpoint.host
+    url, own = _read(member, key), member.endpoint.host
     if not _needs_own_host(member, find_url_host(url)):
         return url
     return _URL_HOST.sub(lambda _: f"[{own}]" if ":" in own else own, url, count=1)
@@ -59,6 +60,12 @@ class LoopbackCheck:
                 address=member.metadata[key],
                 remedy="listen on an address that other hosts can reach, and publish that",
             )
+
+
+def _read(member: Member, key: str) -> str:
+    """Return the value under ``key``, with a full host for ``:80``, ``*:80``, ``0:80`` or ``:::80``."""
+    own, full = str(member.endpoint).rpartition(":")[0], {"0": "0.0.0.0", "::": "[::]"}
+    return _SHORT_WILDCARD.sub(lambda found: found[1] + full.get(found[2], own), member.metadata.get(key, ""))
 
 
 def _needs_own_host(member: Member, host: str) -> bool:

@@ -37,6 +37,12 @@ def member(port: int = 7400, **metadata: str) -> Member:
         ("cache.example:50051", "cache.example:50051"),
         ("0.0.0.0:50051", "10.0.0.1:50051"),
         ("[::]:50051", "10.0.0.1:50051"),
+        (":50051", "10.0.0.1:50051"),
+        ("*:50051", "10.0.0.1:50051"),
+        ("0:50051", "10.0.0.1:50051"),
+        (":::50051", "10.0.0.1:50051"),
+        ("10:50051", "10:50051"),
+        (":0", None),
         ("[::]:0", None),
         ("", None),
         ("0", None),
@@ -396,3 +402,22 @@ async def test_it_is_a_whole_channel_of_grpc() -> None:
         assert {one.get_state() for one in both} == {states.SHUTDOWN}
         with pytest.raises(rapid.StateError):
             await channel.channel_ready()
+
+
+@pytest.mark.parametrize("options", [[], [("grpc.initial_reconnect_backoff_ms", 900)]])
+async def test_the_pauses_between_attempts_to_reach_a_backend_do_not_grow(options: Any) -> None:
+    attempts: list[float] = []
+
+    def refuse(_: object, writer: asyncio.StreamWriter) -> None:
+        attempts.append(asyncio.get_running_loop().time())
+        writer.close()
+
+    async with await asyncio.start_server(refuse, "127.0.0.1", 0) as broken:
+        metadata = {"grpc": str(broken.sockets[0].getsockname()[1])}
+        async with (
+            Cluster(ANY, metadata=metadata) as cluster,
+            FollowingChannel(cluster, "grpc", options=options) as channel,
+        ):
+            await until(lambda: channel.get_state(True) and len(attempts) > 5, every=0.1)
+    # a busy machine stretches some pauses, but gRPC's own would all be longer by now
+    assert min(attempts[4] - attempts[3], attempts[5] - attempts[4]) < 2
