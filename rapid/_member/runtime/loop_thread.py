@@ -36,7 +36,10 @@ def _nothing_to_do(error: BaseException) -> None:
 
 def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Log exceptions of callbacks and tasks on the loop."""
-    log.error(UNHANDLED, reason=str(context.get("message")), exc_info=context.get("exception"))
+    reason, error = str(context.get("message")), context.get("exception")
+    # gRPC has one queue for all loops, so calls end here that have outlived a loop of the application
+    if not ("PollerCompletionQueue" in reason and "is closed" in str(error)):
+        log.error(UNHANDLED, reason=reason, exc_info=error)
 
 
 def _create_loop() -> asyncio.AbstractEventLoop:

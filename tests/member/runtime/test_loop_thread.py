@@ -219,3 +219,34 @@ async def test_a_long_pause_of_the_caller_is_not_taken_for_a_blocked_thread(netw
     assert not task.done()
     network.resume(address)
     assert str(await task) == address
+
+
+ABANDONED_CALL = """
+import asyncio, logging, threading, grpc, rapid.blocking
+from concurrent.futures import ThreadPoolExecutor
+
+logging.basicConfig()
+release = threading.Event()
+method = grpc.unary_unary_rpc_method_handler(lambda request, context: release.wait(30) and b"")
+server = grpc.server(ThreadPoolExecutor(1), [grpc.method_handlers_generic_handler("Slow", {"Get": method})])
+port = server.add_insecure_port("127.0.0.1:0")
+server.start()
+
+async def give_up():
+    channel = grpc.aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)])
+    call = channel.unary_unary("/Slow/Get")(b"")
+    await asyncio.sleep(0.05)
+
+with rapid.blocking.Cluster("127.0.0.1:0"):
+    for _ in range(3):
+        (loop := asyncio.new_event_loop()).run_until_complete(give_up())
+        loop.close()
+    release.set()
+    server.stop(None).wait()
+    with rapid.blocking.Cluster("127.0.0.1:0") as a, rapid.blocking.Cluster("127.0.0.1:0", seeds=[a.endpoint]):
+        pass
+"""
+
+
+def test_a_grpc_call_that_outlives_a_loop_of_the_application_is_not_our_error() -> None:
+    assert module.UNHANDLED not in run_python("-c", ABANDONED_CALL).stderr
