@@ -95,6 +95,7 @@ async def serve(cluster: rapid.Cluster, host: str) -> AsyncIterator[URL]:
                 async with asyncio.timeout(20):
                     await cluster.update(metadata={})
                     await rebalancing
+                    await asyncio.sleep(1)  # redirect the clients that still have the old view
             rebalancing.cancel()
     finally:
         await runner.cleanup()

@@ -5,6 +5,7 @@ python examples/grpc_replicas.py 127.0.0.1:7401 127.0.0.1:7400
 """
 
 import asyncio
+import signal
 import sys
 from contextlib import suppress
 
@@ -39,10 +40,16 @@ async def main(listen: str, *seeds: str) -> None:
     # serve before joining and until after leaving, so that each member of a view answers
     await server.start()
     try:
-        async with cluster:
+        async with cluster, asyncio.TaskGroup() as tasks:
+            # without a handler, SIGTERM would halt the server before the member has left
+            stop, loop = asyncio.Event(), asyncio.get_running_loop()
+            signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(stop.set))
             print(f"{cluster.endpoint} has joined", flush=True)
-            await greet_others(cluster)
+            greeting = tasks.create_task(greet_others(cluster))
+            await stop.wait()
+            greeting.cancel()
     finally:
+        await asyncio.sleep(1)  # a busy caller sees the new view a moment later
         await server.stop(grace=5)
 
 

@@ -6,6 +6,7 @@ python -m examples.service_discovery.backend 127.0.0.1:7401 127.0.0.1:8081 127.0
 from __future__ import annotations
 
 import asyncio
+import signal
 import sys
 
 import rapid
@@ -33,13 +34,16 @@ async def main(listen: str, http: str, *seeds: str) -> None:
     server = await serve(http)
     cluster = rapid.Cluster(listen, seeds=seeds, metadata={"role": "backend", "http": http})
     # join after the server has started, and leave before it stops
-    async with server, cluster:
-        print(f"serving at {http}; Ctrl-C to leave", flush=True)
+    async with server:
         try:
-            await asyncio.Event().wait()
-        except asyncio.CancelledError:
-            await cluster.leave()
-            raise
+            async with cluster:
+                # without a handler, SIGTERM would halt the server before the member has left
+                stop, loop = asyncio.Event(), asyncio.get_running_loop()
+                signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(stop.set))
+                print(f"serving at {http}; Ctrl-C to leave", flush=True)
+                await stop.wait()
+        finally:
+            await asyncio.sleep(1)  # nginx sends requests here until it has reloaded
 
 
 if __name__ == "__main__":

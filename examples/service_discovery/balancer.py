@@ -6,6 +6,7 @@ python -m examples.service_discovery.balancer 127.0.0.1:7400 127.0.0.1:8080
 from __future__ import annotations
 
 import asyncio
+import signal
 import sys
 import tempfile
 from collections.abc import Callable, Collection
@@ -44,9 +45,13 @@ async def follow(cluster: rapid.Cluster, balancer: Balancer) -> None:
 
 
 async def main(listen: str, http: str, *seeds: str) -> None:
+    task, loop = asyncio.current_task(), asyncio.get_running_loop()
+    assert task is not None, "asyncio.run() has made one"
+    # stop as at Ctrl-C; without a handler, nginx would outlive this process
+    signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(task.cancel))
     with tempfile.TemporaryDirectory() as directory:
         cluster = rapid.Cluster(listen, seeds=seeds, metadata={"role": "balancer"})
-        async with Nginx(http, Path(directory)) as nginx, cluster:
+        async with Nginx(http, Path(directory), own_group=True) as nginx, cluster:
             await follow(cluster, Balancer(nginx, lambda found: print(f"{len(found)} backends", flush=True)))
 
 
@@ -55,7 +60,7 @@ if __name__ == "__main__":
         sys.exit(__doc__)
     try:
         asyncio.run(main(*sys.argv[1:]))
-    except KeyboardInterrupt:
+    except (KeyboardInterrupt, asyncio.CancelledError):
         pass
     except (rapid.RapidError, NoNginx) as problem:
         sys.exit(f"{problem}")

@@ -18,6 +18,7 @@ _LOOK = 0.02
 CONFIGURATION = """\
 daemon off;
 worker_processes 2;
+worker_shutdown_timeout 5s;
 pid {directory}/nginx.pid;
 error_log stderr error;
 events {{ worker_connections 1024; }}
@@ -61,10 +62,12 @@ def upstreams(backends: Collection[str]) -> str:
 class Nginx:
     """Runs nginx at an address for the duration of a block, with all its files in the directory.
 
-    Entering raises NoNginx when the command is missing or exits at once.
+    Entering raises NoNginx when the command is missing or exits at once. The exit waits up to 5 s for open
+    requests. ``own_group`` hides the terminal's Ctrl-C from nginx, which would drop them.
     """
 
-    def __init__(self, listen: str, directory: Path) -> None:
+    def __init__(self, listen: str, directory: Path, *, own_group: bool = False) -> None:
+        self._own_group = own_group
         self._listen = listen
         self._directory = directory.resolve()
         self._process: asyncio.subprocess.Process | None = None
@@ -88,8 +91,9 @@ class Nginx:
         configuration = self._directory / "nginx.conf"
         configuration.write_text(CONFIGURATION.format(directory=self._directory, listen=self._listen))
         (self._directory / "backends.conf").write_text(upstreams([]))
+        options = "-e", "stderr", "-p", str(self._directory), "-c", str(configuration)
         self._process = await asyncio.create_subprocess_exec(
-            found, "-e", "stderr", "-p", str(self._directory), "-c", str(configuration)
+            found, *options, start_new_session=self._own_group
         )
         try:
             await self._started(self._process)
@@ -116,5 +120,5 @@ class Nginx:
     async def _end(self) -> None:
         assert self._process is not None, "it was entered"
         if self._process.returncode is None:
-            self._process.terminate()
+            self._process.send_signal(getattr(signal, "SIGQUIT", signal.SIGTERM))  # a graceful stop
         await self._process.wait()

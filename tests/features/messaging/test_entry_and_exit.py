@@ -32,7 +32,7 @@ async def test_no_handler_runs_before_a_slow_entry_has_ended(network, kind):
 
 def test_no_handler_on_a_thread_runs_before_the_entry_has_returned(monkeypatch):
     seen, greet, enter = queue.SimpleQueue(), Exchange.greet, blocking.work.ThreadBlock.__enter__
-    peers, is_handled = None, threading.Event()
+    is_handled = threading.Event()
 
     async def greet_and_receive(exchange, seconds):
         await greet(exchange, seconds)
@@ -44,7 +44,7 @@ def test_no_handler_on_a_thread_runs_before_the_entry_has_returned(monkeypatch):
 
     def handle(sender, payload):
         if payload == b"early":
-            seen.put(peers and peers.call(sender, b"echo"))
+            seen.put(peers.call(sender, b"echo"))
             is_handled.set()
         return payload
 

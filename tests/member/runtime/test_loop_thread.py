@@ -237,13 +237,13 @@ async def give_up():
     call = channel.unary_unary("/Slow/Get")(b"")
     await asyncio.sleep(0.05)
 
-with rapid.blocking.Cluster("127.0.0.1:0"):
+with rapid.blocking.Cluster("127.0.0.1:0") as member:
     for _ in range(3):
         (loop := asyncio.new_event_loop()).run_until_complete(give_up())
         loop.close()
     release.set()
     server.stop(None).wait()
-    with rapid.blocking.Cluster("127.0.0.1:0") as a, rapid.blocking.Cluster("127.0.0.1:0", seeds=[a.endpoint]):
+    with rapid.blocking.Cluster("127.0.0.1:0", seeds=[member.endpoint]):  # gRPC's queue is read meanwhile
         pass
 """
 

@@ -1,7 +1,10 @@
 """The recipe for uWSGI survives a reload and a stop, and a member names the option that is missing."""
 
+import os
 import re
 import signal
+import socket
+from contextlib import ExitStack
 
 import pytest
 
@@ -14,6 +17,7 @@ PAGE = ROOT / "docs/guides/workers.md"
 (INI,) = re.findall(r"```ini\n(.*?)```", PAGE.read_text(), re.DOTALL)
 (RECIPE,) = (block.code for block in python(PAGE) if "uwsgi" in block.code)
 SITE = """
+import time
 from pathlib import Path
 
 def job(token, stop):
@@ -21,8 +25,11 @@ def job(token, stop):
         Path("working").touch()
 
 def application(environ, start_response):
+    print("<request>", flush=True)
+    while not Path("go").exists():
+        time.sleep(0.02)
     start_response("200 OK", [])
-    return []
+    return [b"done"]
 
 start_member(job)
 """
@@ -52,7 +59,7 @@ def test_uwsgi_workers_leave_at_a_reload_and_at_a_stop(serve, tmp_path):
             watcher.wait_for(size=4, timeout=4 * WITHIN)
             # a worker that is still loading misses the signal, and is killed a minute later
             wait_until(
-                lambda workers=3 * number: server.log.count("(accepting)") == workers,
+                lambda workers=3 * number: server.log.count("print:loaded") == workers,
                 lambda: server.log,
                 within=4 * WITHIN,
             )
@@ -65,6 +72,28 @@ def test_uwsgi_workers_leave_at_a_reload_and_at_a_stop(serve, tmp_path):
         assert server.wait(4 * WITHIN) == 0
     assert [removal.left for removal in removals] == [True] * 6, server.log
     assert not re.search(f"{WARNING}|Traceback|NO MERCY", server.log), server.log
+
+
+@pytest.mark.parametrize("send", [os.kill, os.killpg], ids=["master", "group"])
+@pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "SIGINT"])
+def test_uwsgi_finishes_its_requests_at_a_stop_and_its_workers_leave(serve, tmp_path, ending, send):
+    seeds = discovery.directory(tmp_path / "shop")
+    with blocking.Cluster("127.0.0.1:0", seeds=seeds, cluster_name="shop") as watcher, ExitStack() as stack:
+        server, removals = serve(INI), []
+        watcher.subscribe(lambda change: removals.extend(getattr(change, "removed", ())))
+        wait_until(lambda: server.log.count("print:loaded") == 3, lambda: server.log, within=4 * WITHIN)
+        clients = [stack.enter_context(socket.socket(socket.AF_UNIX)) for _ in range(2)]  # one worker is idle
+        for client in clients:
+            client.connect(str(tmp_path / "socket"))
+            client.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        wait_until(lambda: (server.output + server.log).count("<request>") == 2, lambda: server.log)
+        send(server.pid, ending)
+        wait_until(lambda: removals, lambda: server.log)
+        (tmp_path / "go").touch()
+        assert [stack.enter_context(one.makefile("rb")).read()[-4:] for one in clients] == [b"done"] * 2
+        assert server.wait(4 * WITHIN) == 0
+        wait_until(lambda: len(removals) == 3, lambda: server.log)
+    assert [removal.left for removal in removals] == [True] * 3, server.log
 
 
 @pytest.mark.parametrize("omitted", ["lazy-apps", "lazy-apps|master"])
