@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
-from functools import wraps
+from functools import partial
 from typing import Any, Self, TypeVar, cast
 
 from rapid._base.callables import require_function
@@ -47,13 +47,11 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
             return None
         require_function(field, function, count, "a plain function")  # the async context sees only a wrapper
         on_thread(field, function)  # refuses an async function
+        return on_thread(field, partial(self._call_after_entry, function), stops=False)
 
-        @wraps(function, updated=())
-        def call(*arguments: object) -> object:
-            self._has_entered.wait()
-            return function(*arguments)
-
-        return on_thread(field, call, stops=False)
+    def _call_after_entry(self, function: Callable[..., object], *arguments: object) -> object:
+        self._has_entered.wait()
+        return function(*arguments)
 
     def __enter__(self) -> Self:
         try:
