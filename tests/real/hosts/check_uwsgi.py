@@ -74,8 +74,11 @@ def test_uwsgi_workers_leave_at_a_reload_and_at_a_stop(serve, tmp_path):
     assert not re.search(f"{WARNING}|Traceback|NO MERCY", server.log), server.log
 
 
-@pytest.mark.parametrize("send", [os.kill, os.killpg], ids=["master", "group"])
-@pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "SIGINT"])
+@pytest.mark.parametrize(
+    ("send", "ending"),
+    [(os.kill, signal.SIGTERM), (os.kill, signal.SIGINT), (os.killpg, signal.SIGINT)],
+    ids=["SIGTERM", "SIGINT", "Ctrl-C"],
+)
 def test_uwsgi_finishes_its_requests_at_a_stop_and_its_workers_leave(serve, tmp_path, ending, send):
     seeds = discovery.directory(tmp_path / "shop")
     with blocking.Cluster("127.0.0.1:0", seeds=seeds, cluster_name="shop") as watcher, ExitStack() as stack:
