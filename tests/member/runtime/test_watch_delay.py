@@ -116,6 +116,23 @@ async def test_merged_views_still_report_a_restart_at_the_same_address(network):
     assert calls[3:] == [("removed", other.node_id), ("joined", successor.node_id)]
 
 
+@virtual
+async def test_merged_views_match_the_view_after_an_eviction(network):
+    (watcher, leaver, *others), pool, release = await network.start(4), set(), asyncio.Event()
+    former = watcher.me
+    watcher.watch(joined=pool.add, removed=pool.remove, batch=lambda _: release.wait())
+    network.isolate(watcher)
+    await network.until(lambda: former not in others[0].view)
+    await leaver.leave()
+    network.heal()
+    await network.until(lambda: watcher.node_id != former.node_id and watcher.view == others[0].view)
+    await (await network.add()).leave()
+    await asyncio.sleep(4)
+    release.set()
+    await network.until(lambda: pool == set(watcher.view.members), timeout=0.1)
+    assert not watcher.stats["callbacks_failed"]
+
+
 def test_a_watcher_on_a_thread_that_falls_behind_skips_views(monkeypatch):
     versions, release = [], threading.Event()
     monkeypatch.setattr("rapid._member.runtime.slow_subscribers.MERGE_AFTER", 0)
