@@ -21,6 +21,52 @@ from rapid.cli.bench_run import FILE
 from rapid.errors import RapidError
 from rapid.simulation import Processors
 
+_VERDICTS = """\
+A ratio divides the geometric means, and has a 99 % confidence interval
+(Welch's, on the logarithms). That takes at least three runs of each side.
+Samples with a zero have no ratio, so the rank test of Mann and Whitney gives
+their verdict, also at 99 %. The verdicts are:
+
+- 'higher', 'lower': the interval excludes 1.
+- 'nearly equal': the interval excludes 1, but the difference is below 3 %.
+- 'the runs cannot tell them apart': the interval includes 1. It shows how
+  large a difference may be hidden; more runs narrow it.
+- 'timed out: at least N times as long': every run of one side timed out in a
+  bootstrap, crash or freeze. The bound has no interval.
+
+Variants, peers and the report get the same test, but the report's sentences
+divide the two medians that they quote.
+
+With --inventory, measure each commit into its own file, and compare the two
+files. Such ratios are marked 'not in turn', since the interval cannot cover a
+drift between the two commands."""
+
+_COLUMNS = """\
+The export needs no extra, and reads the files of every release without
+changing them. A suffix other than .csv or .json needs --format. The columns:
+
+- run, experiment, start, system, variant, nodes, number, simulated: which run
+  it is; start is 'warm' or 'cold'.
+- outcome, problem, disturbed, others_cpu: how the run went. Failed and
+  disturbed runs have rows too, so select by these columns.
+- bootstrap_seconds, crash_seconds, pss_mb and so on: the results.
+- settle, kill, slow, limit and so on: the options, given or default; limit is
+  empty in older files.
+- settings: 'reported' by the members or 'assumed'; k, h, l and so on have the
+  values.
+- commit, side, sources, processor, python, environment and so on: the code
+  and the machine.
+- seed, platform: the seed of the random choices, and the operating system.
+  They get the prefix run_ if a script uses the same name.
+
+If experiments share a cluster, each result's name begins with its experiment,
+as in crash_cpu_seconds. The columns outcome and disturbed then describe the
+whole run. Select by bootstrap_outcome, crash_disturbed and so on instead,
+since a failed crash leaves its bootstrap valid.
+
+In CSV, an apostrophe precedes any text that a spreadsheet would take for a
+formula, a number or a date. In JSON, an infinite number is the text 'inf'."""
+
 
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid bench``."""
@@ -60,8 +106,11 @@ def configure(parser: argparse.ArgumentParser) -> None:
     compare = commands.add_parser(
         "compare",
         help="compare two commits, or the variants of one",
-        description="Print how the numbers of two commits differ: of the last commits in two files, or of the"
-        " last two commits in one file. A file with one commit has its variants and peers compared.",
+        description="Print how the numbers of two commits differ: of the last commits in two files,\n"
+        "or of the last two commits in one file. A file with one commit has its variants\n"
+        "and peers compared.",
+        epilog=_VERDICTS,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     compare.add_argument("before", type=Path, metavar="DB", help=results)
     compare.add_argument("after", type=Path, nargs="?", metavar="DB", help="results of the later commit")
@@ -70,6 +119,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
         "export",
         help="write the runs as CSV or JSON",
         description="Write one row for each run, with its results and all its conditions.",
+        epilog=_COLUMNS,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     exporter.add_argument("db", nargs="?", type=Path, default=FILE, help=f"{results} (%(default)s)")
     exporter.add_argument(

@@ -39,6 +39,19 @@ from rapid.errors import RapidError
 
 FILE = Path("bench.sqlite")
 
+_INVENTORY = """\
+The hosts of an inventory take these variables:
+
+- ansible_host, ansible_port, ansible_user, ansible_ssh_private_key_file,
+  ansible_ssh_common_args: how to log in (default: your SSH configuration)
+- ansible_connection: local for your own machine (default: ssh)
+- ansible_python_interpreter: the host's Python (default: python3)
+- ansible_become: run as root through sudo, which must not ask for a password
+  (default: false)
+- rapid_address: the members' IP address (default: the address that SSH
+  connects to)
+- rapid_directory: where the temporary files go (default: /var/tmp)"""
+
 
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid bench run``."""
@@ -49,7 +62,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
         ("all", "all of these, except noise"),
     ]
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.epilog = "\n".join(["experiments:", *(f"  {name:<16}{what}" for name, what in names)])
+    listing = (f"  {name:<16}{what}" for name, what in names)
+    parser.epilog = "\n".join(["experiments:", *listing, "", _INVENTORY])
     add, slowed = parser.add_argument, "times the factor of --slow or of a longer probe_interval"
     add(
         "experiments",
