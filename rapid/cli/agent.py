@@ -325,8 +325,7 @@ def _use_batch_scheduling() -> None:
     """Use Linux's ``SCHED_BATCH``, so that a thread that wakes up does not preempt a running one.
 
     This lowers the cost of many agents on few cores. Threads inherit the policy, so it is set before gRPC
-    starts its threads. A policy that the user chose stays. docs/internals/performance.md has the
-    measurements.
+    starts its threads. A policy that the user chose stays.
     """
     if sys.platform == "linux":
         # a sandbox may forbid it, and musl does not support it: the agent is only slower then

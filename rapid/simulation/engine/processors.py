@@ -77,7 +77,7 @@ class Processors:
     def measured(cls, *, cores: int = 1, members: int | None = None) -> Processors:
         """Return the costs that ``rapid bench calibrate`` fitted to real members.
 
-        They come from 50, 100 and 200 processes on two cores of an AMD EPYC (docs/internals/performance.md).
+        They come from 50, 100 and 200 processes on two cores of an AMD EPYC.
         Members with a core of their own need less, because nobody else uses its caches.
         """
         return cls(
