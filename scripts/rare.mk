@@ -91,7 +91,7 @@ fuzz: $(VENV)/.installed-fuzz
 availability: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.virtual.availability $(OPTIONS)
 
-# the section of docs/internals/performance.md, for `make long-checks`
+# the section "Availability" of benchmarks/README.md, for `make long-checks`
 availability-tables: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.virtual.availability.tables
 

@@ -27,7 +27,7 @@ from rapid._tools.bench.peers import named
 from rapid._tools.bench.progress import Progress
 from rapid.errors import RapidError
 
-PAGES = (ROOT / "docs/internals/performance.md", ROOT / "README.md")
+PAGES = (ROOT / "docs/internals/performance.md", ROOT / "README.md", ROOT / "benchmarks/README.md")
 _CONDITIONS = ("code", "machine", "python")
 
 

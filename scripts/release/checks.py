@@ -70,11 +70,10 @@ FIGURES = {
     "separate": _paper("separate", 27),
     "one-core": _paper("one-core", 25),
     "sizes": Check('make paper PARTS=sizes OPTIONS="--runs 5"', 30),
-    "stability": _paper("stability", 32),
     "faults": _paper("faults", 22),
     "large": _paper("slowed", 25, " --peers none"),
     "busy": _paper("busy,throughput", 48),
     "work": _paper("exclusive,calls,locks", 11),
     "uses": _paper("publish,discovery,datastore", 15),
 }
-"""The measurements of docs/internals/performance.md. Each gives whole tables."""
+"""The measurements of docs/internals/performance.md and benchmarks/README.md. Each gives whole tables."""

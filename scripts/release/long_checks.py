@@ -69,7 +69,7 @@ def write_docs():
     if not tables.exists() and not paper.exists():
         raise SystemExit(f"build/ has no measurement: first run some of {', '.join(FIGURES)}")
     if tables.exists():
-        replace_section(ROOT / "docs/internals/performance.md", tables.read_text())
+        replace_section(ROOT / "benchmarks/README.md", tables.read_text())
     command = [sys.executable, "-m", "benchmarks.paper", "--write-docs"]
     # status 1 only says that some tables stay
     if paper.exists() and subprocess.call(command, cwd=ROOT) not in (0, 1):

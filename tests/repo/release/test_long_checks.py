@@ -96,7 +96,7 @@ def test_the_table_shows_an_interrupted_attempt_and_a_check_that_never_ran(call,
 def test_a_measurement_replaces_its_section_of_the_manual(call, tmp_path):
     with pytest.raises(SystemExit, match="no measurement"):
         call("--write-docs")
-    page, tables = tmp_path / "docs/internals/performance.md", tmp_path / "build/availability/tables.md"
+    page, tables = tmp_path / "benchmarks/README.md", tmp_path / "build/availability/tables.md"
     for file, text in ((page, "# A\n\n## B\n\nold\n\n## C\n"), (tables, "## B\n\nnew\n")):
         file.parent.mkdir(parents=True)
         file.write_text(text)

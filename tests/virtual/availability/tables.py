@@ -1,4 +1,4 @@
-"""Writes the section "Availability" of docs/internals/performance.md to build/availability/tables.md."""
+"""Writes the section "Availability" of benchmarks/README.md to build/availability/tables.md."""
 
 from __future__ import annotations
 
@@ -30,8 +30,9 @@ IDLE = "5 owners are idle"
 SECTION = """\
 ## Availability
 
-`make availability` runs fixed [fault scenarios](verification.md#availability) in virtual time. This table
-shows how long it takes to remove the faulty members, as the median and range of {runs} runs:
+`make availability` runs fixed [fault scenarios](../docs/internals/verification.md#availability) in
+virtual time. This table shows how long it takes to remove the faulty members, as the median and range
+of {runs} runs:
 
 | scenario | time until removal, s | view changes | healthy members removed in all runs |
 |---|---|---|---|
