@@ -234,7 +234,10 @@ def settle(parts: Parts, now: float) -> None:
 
 
 def settle_recovery(parts: Parts, state: Membership, now: float, *, had_quorum: bool) -> None:
-    """Apply the rules between clusters after an input: the wait for seeds, absences, and an ended cluster."""
+    """Update the wait for seeds and the record of this member's absences, after each input.
+
+    When the quorum is lost, start to search for other clusters. If this cluster has ended, handle that too.
+    """
     context = parts.context
     if context.embargo.awaited_seeds:
         context.gathering.follow(state.configuration)

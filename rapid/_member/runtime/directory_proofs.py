@@ -46,9 +46,12 @@ class DirectoryProofs:
         self._is_shown = self._is_outlived = self._is_marked = False
 
     def follow(self, event: Installed) -> None:
-        """Show a new view's cluster in the seed directory, before any lease is requested or granted.
+        """Take the file lock that marks this process as a member of the view's cluster.
 
-        If a member has joined that is not registered there, leave a file that makes new clusters wait.
+        Call this before any lease is requested or granted.
+
+        If a member has joined that has no file in the seed directory, leave a mark that makes new clusters
+        wait.
         """
         configuration, cut, knows = event.configuration, event.cut, self._registration.knows
         if (cluster_id := str(configuration.cluster_id)) != self._cluster_id:

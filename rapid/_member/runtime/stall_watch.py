@@ -89,7 +89,11 @@ class StallWatch:
         return counts
 
     def check(self) -> None:
-        """Record a pause of the process if this call is late. Call it once in each probe interval."""
+        """Record a pause of the process if this call is late. Call it once in each probe interval.
+
+        After the member's start, this also loads the system calls that the thread needs when it is starved
+        of the GIL.
+        """
         self.pause, self._checked_at = self._find_pause(), self._clock()
         if self._gil is not None and monotonic() > self._began_at + PREPARE_AFTER:
             self._gil.prepare()

@@ -208,7 +208,8 @@ class Subscription:
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
         """Call one callback, and return whether the next call may run on the same task.
 
-        Calls share one until it is cancelled: a call may exit a context that an earlier one has entered.
+        All calls run on one task until that task is cancelled, so that a call can exit a context manager
+        that an earlier call has entered.
         """
         task = asyncio.current_task()
         assert task is not None, "the worker has one"

@@ -71,7 +71,7 @@ def find_platform(seeds: object) -> Platform | None:
 
 
 def find_risk(seeds: object) -> str | None:
-    """Return why these seeds may omit the replicas of another release, or None."""
+    """Return a warning if the seeds' Kubernetes selector may miss the pods of another rollout, or None."""
     return None if (platform := find_platform(seeds)) is None else platform.risk
 
 

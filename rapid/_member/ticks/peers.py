@@ -62,7 +62,7 @@ def serve(calls: Calls, answer: Callable[[list[str] | None], Answer]) -> None:
 async def ask(
     calls: Calls, members: Iterable[Endpoint], names: list[str] | None, seconds: float
 ) -> dict[Endpoint, Answer]:
-    """Ask members for their time and their schedules, and return the timely answers. 0.2.0 gives none."""
+    """Ask members for their time and their schedules, and return the answers within ``seconds``."""
     found: dict[Endpoint, Answer] = {}
     waiting, deadline = list(members), clock() + seconds
     request = json.dumps({"names": names}).encode()

@@ -82,7 +82,7 @@ def _select(runs: Iterable[Run]) -> Iterator[Run]:
 def _as_series(run: Run) -> Run:
     """Relabel a cold or gradual bootstrap as a variant of the plain one, so that one table shows them all.
 
-    The run keeps only the options of its layout: members per process, and the slowdown of timers.
+    All options are dropped except the members per process and the slowdown of timers.
     """
     notes = ["cold"] * (run.experiment == COLD) + [f"spread over {run.spread:g} s"] * bool(run.spread)
     return replace(

@@ -60,8 +60,9 @@ class BulkJoin:
     """This process' part in the admission of a crowd: as a seed, as a sponsor and as the collector.
 
     A seed passes its verified joiners *upstream*: a member passes them to the collector, and a process that
-    is still joining to the peer that it has asked. Whole trees are verified simultaneously, seconds apart, so
-    a member also *announces* each joiner, and the collector waits for it.
+    is still joining to the peer that it has asked. The module's docstring explains the collector and the
+    trees of sponsors. All joiners of a tree become verified together, and seconds can pass until the next
+    tree is. So a member also *announces* each joiner when it asks, and the collector waits for it.
 
     A seed that is not a member yet answers for the cluster that it has asked itself. ``answer`` handles a
     waiting joiner's request once this process is a member.

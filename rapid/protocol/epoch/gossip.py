@@ -373,7 +373,10 @@ class Gossip:
 
 
 def _split_by_voters(statement: Statement) -> tuple[Statement, int]:
-    """Return a statement without its voters, and its voters as a bitmap."""
+    """Return a statement without its voters, and its voters as a bitmap.
+
+    Only votes and promises have voters. Any other statement gets the bitmap 1, so that it is hashed once.
+    """
     if isinstance(statement, Vote):
         return Vote(statement.rank, statement.digest, 0), statement.voters
     if isinstance(statement, Promise):

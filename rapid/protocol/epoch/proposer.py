@@ -131,9 +131,10 @@ class Proposer:
             self._delay.due = now
 
     def on_alert(self, alert: Alert, now: float) -> None:
-        """Pass a new alert to the checks that can delay a proposal, and extend the wait for further alerts.
+        """Pass a new alert to the checks that can delay a proposal: those of departures and the pre-vote.
 
-        After that wait, updates and writes bypass the unstable subjects.
+        If a routine change, such as an update or a write, is pending, extend its wait for further alerts.
+        After that wait, the change is proposed even though some subjects are unstable.
         """
         if alert.status in (Status.LEAVING, Status.UPDATED):
             subject = alert.subject.endpoint

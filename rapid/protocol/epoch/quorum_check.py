@@ -107,7 +107,7 @@ class QuorumCheck:
 
     @property
     def number(self) -> int:
-        """The random number that matches answers to this epoch's probes of voters that may have ended."""
+        """The nonce in this epoch's probes of missing voters. An answer must repeat it to count as proof."""
         if not self._number:
             self._number = 1 + self._rng.getrandbits(NUMBER_BITS)
         return self._number
@@ -241,7 +241,10 @@ class QuorumCheck:
         return drawn
 
     def choose_awaited(self, now: float) -> Sequence[Endpoint]:
-        """Return a sample of voters to probe, if a majority is awaited and a probe is due."""
+        """Draw the voters to probe while this member waits for a majority; none if no probe is due.
+
+        This also schedules the next probe, and starts the silence timer of each drawn voter that has none.
+        """
         if now < self._probe_at:
             return ()
         self._probe_at = now + self._probe_timeout

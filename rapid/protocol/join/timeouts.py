@@ -59,7 +59,10 @@ class Timeouts:
         self._silent_since, self.is_busy = inf, self.is_busy or is_busy
 
     def on_heard(self, crowd: int = 0) -> None:
-        """Reset the wait for a seed after an answer or a failed connection. A ``crowd`` keeps it long."""
+        """Reset the wait for a seed after an answer or a failed connection.
+
+        If the seed has reported a ``crowd`` of joiners, use the longest wait instead of the shortest.
+        """
         self._wait = GROWTH if crowd else FIRST_WAIT
 
     def wait_in_crowd(self, usual: float, crowd: int) -> float:

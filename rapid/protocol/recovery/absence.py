@@ -113,7 +113,8 @@ class Absence:
     def on_rival(self, now: float) -> bool:
         """Record a rival that may have had leases, and return whether that begins a new era.
 
-        Only the first rival found soon after this member was out of touch, such as suspended, begins one.
+        After an absence, such as a suspension, this member watches for rivals for a limited time. Only the
+        first rival that it finds in that time begins an era.
         """
         self._rival_heard_at = now
         if now >= self._watches_until:

@@ -89,5 +89,5 @@ class Move:
         self.on_installed(now)
 
     def on_installed(self, now: float) -> None:
-        """Announce the departure anew in the old cluster's next configuration."""
+        """Make the request to leave the old cluster due again now, because that cluster has a new view."""
         self._repeat_at = now

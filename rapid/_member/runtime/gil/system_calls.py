@@ -34,7 +34,10 @@ class _Request(ctypes.Structure):
 
 
 def poll(registered: Mapping[Any, SelectorKey], seconds: float) -> list[tuple[SelectorKey, int]]:
-    """Return the ready files as a selector does. No Python code runs during the wait, of under a second."""
+    """Return the ready files, as a selector does, after waiting up to ``seconds`` but less than a second.
+
+    The wait keeps the GIL, so no other thread runs Python code meanwhile.
+    """
     keys = list(registered.values())
     requests = (_Request * len(keys))(*(_Request(key.fd, _to_flags(key.events)) for key in keys))
     if _poll(requests, len(keys), _Timespec(0, int(min(seconds, 0.999) * 1e9)), None) <= 0:

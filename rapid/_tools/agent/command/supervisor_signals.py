@@ -19,8 +19,9 @@ MEMORY = 5.0
 class SupervisorSignals:
     """Keeps signals from terminating the guard process, and records those sent by an ancestor process.
 
-    The guard has a session of its own, so a supervisor only reaches it by signalling all processes, the
-    command included. ``pkill python`` reaches the guard without the command, but ``pkill`` is no ancestor.
+    The guard has a session of its own. So if a supervisor's signal reaches the guard, the supervisor has
+    signalled all processes, and the command has the signal too. ``pkill python`` signals the guard but not
+    the command. Its signal is not recorded, because ``pkill`` is not an ancestor.
     Only Linux names the sender; elsewhere no signal is remembered.
     """
 
