@@ -63,15 +63,15 @@ def observers() -> str:
     """One of 24 members on ring 0, with those who watch it and on how many rings."""
     configuration = _members(24)
     chosen = configuration.endpoints[0]
-    middle, radius = WIDTH / 2, WIDTH * 0.36
+    middle, level, radius = WIDTH * 0.7, 150, 115
     spots = {
         endpoint: (
             middle + radius * sin(2 * pi * at / configuration.size),
-            middle - radius * cos(2 * pi * at / configuration.size),
+            level - radius * cos(2 * pi * at / configuration.size),
         )
         for at, endpoint in enumerate(configuration.endpoints)
     }
-    parts = [f'<circle cx="{middle:.1f}" cy="{middle:.1f}" r="{radius:.1f}" fill="none" stroke="{GREY}"/>']
+    parts = [f'<circle cx="{middle:.1f}" cy="{level:.1f}" r="{radius:.1f}" fill="none" stroke="{GREY}"/>']
     for others, colour in ((configuration.subjects(chosen), UP), (configuration.observers(chosen), DOWN)):
         for other in dict.fromkeys(others):
             width = 1.5 * others.count(other)
@@ -79,12 +79,13 @@ def observers() -> str:
     for endpoint, (x, y) in spots.items():
         parts.append(f'<circle cx="{x:.1f}" cy="{y:.1f}" r="{9 if endpoint == chosen else 5}" fill="#222"/>')
         out = 1 + 22 / radius
-        at = (middle + (x - middle) * out, middle + (y - middle) * out + 4)
+        at = (middle + (x - middle) * out, level + (y - level) * out + 4)
         parts.append(_text(at, str(endpoint.port - 7399), anchor="middle"))
     rings = len(configuration.observers(chosen))
-    parts.append(_text((10, 20), f"red: the {rings} rings on which it is watched", DOWN))
-    parts.append(_text((10, 38), f"blue: the {rings} rings on which it watches", UP))
-    return _svg(parts, WIDTH, WIDTH)
+    parts.append(_text((20, 130), f"red: its observers on the {rings} rings", DOWN))
+    parts.append(_text((20, 150), f"blue: its subjects on the {rings} rings", UP))
+    parts.append(_text((20, 170), "a thicker line stands for more rings"))
+    return _svg(parts, WIDTH, 2 * level)
 
 
 def tallies() -> str:

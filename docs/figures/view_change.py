@@ -15,7 +15,7 @@ from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 
 WIDTH, HEIGHT, RADIUS, MIDDLE = 860, 226, 60, 88
 MEMBERS, CRASHED = 12, (2, 7)
-BACK, GREY, TEXT, LIVE, DEAD, VOTED = "#14181e", "#4a5462", "#d7dce2", "#79c0ff", "#ff7b72", "#7ee787"
+BACK, GREY, TEXT, LIVE, DEAD, VOTED = "white", "#ccc", "#444", "#246", "#c40", "#2a7d3c"
 LEFT = MEMBERS - len(CRASHED)
 assert fast_quorum(MEMBERS) <= LEFT, "the others are a quorum"
 STEPS = (
