@@ -12,7 +12,7 @@ from rapid.simulation.random_worlds.one_faulty import draw_addresses
 from rapid.simulation.world import World
 
 MOST_CHANGES = 21
-"""The view changes that one member with a lasting fault may cause (docs/concepts.md)."""
+"""The view changes that one member with a lasting fault may cause (docs/limits.md)."""
 RETURN = 30.0
 """The seconds beyond ``rejoin_damping`` that a repaired member may take to rejoin."""
 SECOND_REMOVAL = 60.0

@@ -3,6 +3,28 @@
 Lowering them lets small worlds exercise the code for large clusters.
 
 They are constants, not settings, so a world replaces them in their modules while it runs.
+
+Above each size, the protocol behaves as follows:
+
+- 4 voters: it asks one spare voter for each lease.
+- 7 members: a leave waits for unstable subjects.
+- 8 members: it spreads lease requests, and slows them down for a queue. Further classic rounds start at
+  random times.
+- 8 joiners: a sponsor in a crowd gets sponsors of its own.
+- 16 joiners: it admits them as a crowd, without alerts.
+- 16 voters: the quorum check probes a sample. A member asks only 16 as keepers, or about a replaced member.
+- 20 remaining voters: a leave no longer checks that they are alive.
+- 20 voters: only 20 search for other clusters, and a member asks only 20 for a witness's clearance.
+- 21 voters (``full_mesh_limit``): it gossips along the overlay, first as a convergecast. Non-voters send
+  their leaves and updates to their observers.
+- 30 joiners: it delays the first probes.
+- 32 members: it no longer sweeps if all vote. The keeper queries 32 members at a time for their releases,
+  and rings are stored in blocks.
+- 64 members: classic rounds, and decisions for non-voters, travel only by gossip.
+- 100 members: it spreads lease requests no further, and sends no detour for a single vote.
+- 128 requests: a crowd's requests are sent in portions, and further missing reports are left to the flood.
+- 256 items, or 8,000 units of work: it computes cuts and rings in steps.
+- A mass join of 5 probe intervals: a member connects to one subject at a time.
 """
 
 from __future__ import annotations
