@@ -82,8 +82,9 @@ def _plain_cells(results: Results) -> list[Figure]:
 
 
 def headline(results: Results) -> Table:
-    """Return the README's table, which repeats rows of :func:`peers`."""
-    return _compare("Headline figures", results.of("plain", "peers"), _HEADLINE_SYSTEMS, _HEADLINE)
+    """Return the README's table, which repeats the medians of some rows of :func:`peers`."""
+    table = _compare("Headline figures", results.of("plain", "peers"), _HEADLINE_SYSTEMS, _HEADLINE)
+    return replace(table, has_ranges=False)
 
 
 def larger(results: Results) -> Table:

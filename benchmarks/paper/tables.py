@@ -34,12 +34,14 @@ class Figure:
     """The runs behind the figure, including failed ones."""
     template: str = "{}"
 
-    def format(self) -> str:
-        """Return the median, with the minimum and maximum if they differ."""
+    def format(self, *, has_range: bool = True) -> str:
+        """Return the median. With ``has_range``, add the minimum and maximum if they differ."""
         if not self.values:
             return self.template.replace("{}", NOTHING)
         text, least, most = (format_number(pick(self.values), 2) for pick in (median, min, max))
-        return self.template.replace("{}", f"{text} ({least} to {most})" if least != most else text)
+        return self.template.replace(
+            "{}", f"{text} ({least} to {most})" if has_range and least != most else text
+        )
 
 
 @dataclass(slots=True)
@@ -52,6 +54,8 @@ class Table:
     method: str = ""
     options: str = ""
     """The options of ``make paper`` that the caption's command needs."""
+    has_ranges: bool = True
+    """Whether a figure shows its range beside its median."""
 
     def figures(self) -> list[Figure]:
         """Return the cells that come from results."""
@@ -74,7 +78,10 @@ class Table:
         """Return the table in Markdown. Raises MixedOrigins."""
         if self.entries():
             self.origin()
-        rows = [[cell if isinstance(cell, str) else cell.format() for cell in row] for row in self.rows]
+        rows = [
+            [cell if isinstance(cell, str) else cell.format(has_range=self.has_ranges) for cell in row]
+            for row in self.rows
+        ]
         return format_markdown(self.header, rows)
 
     def caption(self, stated: tuple[str, str | None] | None = None) -> str:
