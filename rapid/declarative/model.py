@@ -29,6 +29,10 @@ from rapid.durations import Duration, require_seconds
 class Model:
     """A policy, compiled for the tables of a database.
 
+    A policy file is limited to 16 MiB. A ``controllable__`` column must not cascade deletes or be part of the
+    primary key, and a sum must not contain fractions or exceed 2^60. These mistakes in columns and sums raise
+    :class:`DataError`.
+
     Args:
         connection: A connection of :mod:`sqlite3`, or of psycopg 3 for PostgreSQL. The model never writes,
             and rereads the tables at each call. If the policy reads a SQLite view, the connection's
@@ -124,6 +128,18 @@ class Model:
 
     def solve(self, deadline: Duration = 1.0) -> Plan:
         """Find values for all decisions. This blocks: call it on a thread, not on an event loop.
+
+        SQLite first evaluates as much of the policy as it can, by joining your tables with every possible
+        choice. The rest is translated for CP-SAT, the constraint solver of OR-tools, with one Boolean
+        variable for each choice.
+
+        The search starts from a plan that a greedy algorithm has found, and never returns a worse one. It
+        succeeds more often than that algorithm only when the members are nearly full. It first reconsiders
+        only the items that have lost their member or violate a rule, and includes more items as time allows.
+        Finally it undoes unnecessary moves.
+
+        To enforce the deadline, CP-SAT runs in a child process that can be killed. On Linux that process is
+        limited to 640 MiB, and placing 5,000 shards takes less than 1 GB in total.
 
         Args:
             deadline: Seconds after which the best plan so far is returned. The call ends by 1.2 times the

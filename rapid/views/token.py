@@ -22,6 +22,15 @@ class FencingToken:
 
     Tokens of one cluster are ordered by ``version``. Those of different clusters have no order.
 
+    Each owner of a shard, an exclusive singleton or a lock gets a higher token than all earlier owners in the
+    same cluster. To fence writes with tokens:
+
+    - Store a separate token for each shard, singleton or lock. A new owner stores its token before it reads.
+    - Compare tokens or ``bytes(token)``. ``str(token)`` does not sort correctly, and a lock's successive
+      tokens often have the same ``version``.
+    - The cluster id changes when a new cluster is forced, or all members restart without state files. An
+      operator must then confirm that the old cluster is dead, and reset the stored tokens.
+
     Raises:
         TokenError: The cluster id or the version is not valid. Also raised when you order tokens of different
             clusters.

@@ -32,6 +32,26 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
     the life of the member: entering and exiting it each cost a view change, but acquiring a lock does not.
     When the context exits or the member closes, the tasks that hold locks are cancelled and awaited.
 
+    **The lock server.** One member, the lock server or *grantor*, serves all locks of a context. It keeps a
+    connection to each member that has entered the context; a limit of 1,024 file descriptors is enough for
+    150 members. In ``cluster.work`` and the metrics, it is the singleton ``rapid.locks:NAME``.
+
+    When another member becomes the grantor, held locks and waiting requests are preserved. Requests from
+    different members may change their order. The holder keeps its lock in all of these cases:
+
+    - If the grantor leaves, waiters wait for one view change, plus 1.1 lease durations if some member is
+      unresponsive.
+    - If the grantor crashes or is cut off, waiters wait until 1.1 lease durations after its removal.
+    - If the link between the grantor and a member breaks, waiters wait 3 to 6 s for that member, until a
+      third member relays its messages.
+    - If a waiter's event loop hangs, the others skip that waiter once its ``timeout`` has passed.
+
+    A release waits up to 0.5 s for the grantor. If the grantor is slower, :meth:`try_hold` may still find the
+    lock busy. If the grantor cannot reach a member, even through a third one, that member keeps its locks
+    until it is removed or exits the context. A new grantor grants no locks until then. The grantor does not
+    contact members outside the context. An unresponsive one can still delay a new grantor, like any new
+    owner, and the removal of other members.
+
     Args:
         cluster: The member, which must have started when the context is entered.
         name: Contexts with different names have separate locks. A member can have only one open context with
@@ -74,6 +94,22 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         cleanup_timeout: Duration | None = None,
     ) -> AbstractAsyncContextManager[HeldLock]:
         """Acquire a lock for an ``async with`` block. Waiters are served in order. Locks are not reentrant.
+
+        **How long a release waits.** The release waits for cancelled code up to a limit. The library then
+        releases the lock, and logs a warning that names the task. ``cleanup_timeout`` replaces the first
+        three limits, and can raise the last:
+
+        - A task that cleans up in ``finally``, ``except`` or ``__aexit__`` has 5 minutes, with a warning
+          after 10 s. If the context exits, it has the body's limit.
+        - Without ``cancel_tasks=True``, a task that swallows the body's ``task.cancel()`` and leaves its
+          ``except`` clause has a tenth of the lease duration.
+        - Any other task, and a clean-up that waits for the same lock or has lost the lease, has 10 s, or one
+          lease duration if that is longer.
+        - The body has one lease duration plus 30 s, and then counts as an overrun.
+
+        The library warns about the body's stray tasks only if the lock was lost. After a normal release, it
+        ignores tasks that the body's timers create later. It always ignores a server's task for the next
+        request on the same connection.
 
         Args:
             name: The name of the lock, at most 255 bytes.

@@ -12,7 +12,7 @@ the guard before and after each step of each task. The guard checks the lease, a
 that is not cleaning up. Refusing every step would be simpler, but then no ``finally`` clause could roll back
 a transaction. A guard cannot interrupt a running step; it reports such an overrun afterwards.
 
-docs/internals/work-details.md#cancelled-code describes the behaviour that applications see.
+The docstring of :class:`rapid.Lease` describes the behaviour that applications see.
 """
 
 from __future__ import annotations

@@ -43,6 +43,39 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
     largest group of members that agree gets shards. A context with neither ``run`` nor ``handle`` owns no
     shards: it only looks up and calls their owners.
 
+    **When state is lost.** ``restore`` receives None if either member fails, if the old owner is evicted or
+    loses the quorum, if no next owner accepts the state in time, or if ``save`` raises, times out or returns
+    over 64 MiB. A reloading server may stop its old processes before the new ones can receive the state.
+    ``successor_timeout`` makes the last owner wait for them, and calls wait too.
+
+    **Draining.** Leaving the cluster or exiting the context waits for a shard's calls and ``drain``, but
+    other shards move independently. ``drain`` is not called after an eviction or the loss of the quorum,
+    because the member can no longer renew its lease. In a context without ``handle``, it is skipped if
+    ``run`` has already returned. :class:`Lease` describes how functions and their tasks are cancelled.
+
+    **Calls.** To bound memory use, each context limits its unfinished calls. One caller may have 1,024 calls
+    or 128 MiB pending at one owner, and an owner accepts 4,096 calls or 256 MiB in total. The owner also
+    reserves memory for responses, whose size it estimates from earlier ones, and delays new handlers while
+    128 MiB are reserved. The caller gets :class:`OutcomeUnknown` if a response still does not fit, or if the
+    handler finishes after the lease has expired. Handlers and ``drain`` functions may call other shards: a
+    moving shard delays only new requests, and still serves these nested calls.
+
+    **Choosing owners.** If members pass different lists of shards, a warning names them. With numbered shards
+    or ``even=True``, they would also compute different owners, so only the largest group with the same list
+    gets shards. In a ring with ``identity``, a member that is sick or has the weight 0 gives way to another
+    with the same name. ``move_after`` moves at most 64 shards per member and context.
+
+    **Placement functions.** Work may pause if a placement function takes longer than half the lease duration.
+    If a newer view arrives after the function has failed or run for ``hung_after`` seconds, the member gives
+    up on the older view. It then drains its shards, and keeps their state for their owners in the newer view.
+
+    **Many contexts.** A member can have 1,000 contexts open. It announces each in its metadata, and entering
+    one raises :class:`MetadataError` if the announcements would exceed 32 KiB. Contexts that are entered at
+    the same time share one view change. An exiting context normally keeps working until a view has chosen the
+    next owners. With more than eight contexts open, a context without ``save`` does not wait, so its shards
+    pause briefly. Contexts with ``save`` exit one after the other, each with its own view change. To move all
+    their shards in one view change, call ``cluster.leave()`` first.
+
     Args:
         cluster: The member, which must have started when the context is entered.
         names: The shard names: strings, bytes, integers or tuples of these. A number n means shards 0 to n -

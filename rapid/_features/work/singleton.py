@@ -72,6 +72,24 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
     seconds, so that they can rely on the work having stopped. They do not wait for a hand-off, and
     ``cluster.view`` does not wait at all.
 
+    **Choosing between the two kinds.** Without ``exclusive``, failover is faster by one lease duration.
+    However, two leaders may overlap for milliseconds at any change of leader, and for seconds if the old
+    leader is cut off or suspended. The exit of such a singleton waits until an async job has ended, and at
+    most twice ``grace`` plus 30 s for a job on a thread. The owner of an exclusive singleton need not be the
+    cluster's leader. The job must not call ``cluster.leave()``, because leaving waits for the job to finish.
+
+    **The oldest member.** For ``oldest``, a member's age is the version of the view in which it joined, so
+    clocks play no part. ``announce_age=True`` publishes it under the metadata key ``rapid.joined``.
+
+    - A member that restarts, returns after an eviction or moves to another cluster is the youngest.
+    - An older member takes the lead when it becomes eligible, for example when it recovers from being sick.
+    - The hash decides among members that joined in the same view. Until its announcement is agreed, a joiner
+      ranks last. So if all eligible members have only just joined, the lead may still change among them.
+
+    **Migrating from kazoo or python-etcd3.** Replace ``Election`` with an exclusive singleton, ``Lock`` with
+    :class:`rapid.locks`, and ``SetPartitioner`` with :class:`rapid.shards`. You need no session listener or
+    ``refresh()``.
+
     Args:
         cluster: The member, which must have started when the context is entered.
         run: The async function. Its argument is the :class:`FencingToken` of the view in which the call
