@@ -1,4 +1,4 @@
-"""The policies of the guide, each alone and any of them together, against trying every placement."""
+"""The example policies, each alone and any of them together, against trying every placement."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.repo.docs.blocks import ROOT, blocks
+from tests.repo.docs.blocks import ROOT
 
 from .test_oracle import agrees
 
-GUIDE = ROOT / "docs/guides/placement-policies.md"
-SCHEMA, *POLICIES = [b.code for b in blocks(GUIDE) if b.language == "sql"]
+EXAMPLE = (ROOT / "examples/placement/policies.sql").read_text(encoding="utf-8")
+SCHEMA, *POLICIES = [part[part.index("CREATE") :].rstrip(";\n") for part in EXAMPLE.split("\n\n")[1:]]
 MEMBER, TENANT = st.sampled_from(["m0", "m1", "m2"]), st.sampled_from("tu")
 Rows = list[tuple[object, ...]]
 MEMBERS: st.SearchStrategy[Rows] = st.lists(
@@ -45,12 +45,12 @@ def database(members: Rows, shards: Rows) -> sqlite3.Connection:
     return db
 
 
-def test_the_guide_has_the_policies() -> None:
+def test_the_example_has_the_policies() -> None:
     assert len(POLICIES) == 9
 
 
 @pytest.mark.parametrize("policy", POLICIES, ids=lambda text: text.split()[2])
-def test_a_policy_of_the_guide_is_solved_as_by_trying_everything(policy: str) -> None:
+def test_an_example_policy_is_solved_as_by_trying_everything(policy: str) -> None:
     @given(MEMBERS, SHARDS)
     @settings(max_examples=10, deadline=None, suppress_health_check=list(HealthCheck))
     def solve(members: Rows, shards: Rows) -> None:
@@ -62,8 +62,6 @@ def test_a_policy_of_the_guide_is_solved_as_by_trying_everything(policy: str) ->
 
 @given(MEMBERS, SHARDS, st.permutations(range(9)), st.integers(2, 9))
 @settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
-def test_policies_of_the_guide_can_be_combined(
-    members: Rows, shards: Rows, order: list[int], count: int
-) -> None:
+def test_example_policies_can_be_combined(members: Rows, shards: Rows, order: list[int], count: int) -> None:
     with closing(database(members, shards)) as db, closing(database(members, shards)) as tried:
         agrees(db, tried, ";\n".join(POLICIES[at] for at in order[:count]))

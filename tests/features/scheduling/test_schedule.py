@@ -11,11 +11,11 @@ from functools import partial
 import pytest
 
 import rapid
+from examples.scheduler import run_on_one_member
 from rapid import blocking
 from rapid._member.runtime.member_services import MemberServices
 from rapid.testing import Network, virtual
 from tests.features.scheduling.scheduled import Runs, count, forever, logged
-from tests.repo.docs.programs import defined_by
 
 
 @pytest.mark.parametrize("at_least_once", [False, True])
@@ -288,7 +288,6 @@ async def test_a_thousand_schedules_start_tick_and_end_in_a_few_views(network):
 async def test_the_recipe_runs_an_apscheduler_on_one_member_at_a_time():
     from apscheduler.schedulers.asyncio import AsyncIOScheduler
 
-    run_on_one_member = defined_by("run-once.md", "apscheduler")["run_on_one_member"]
     runs, tasks = [], {}
 
     async def record(member):
