@@ -157,7 +157,7 @@ async def test_the_program_leaves_at_ctrl_c(tmp_path: Path) -> None:
 
 def test_the_guide(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    defined = defined_by("placement.md", "Model(db")
+    defined = defined_by("guides/placement.md", "Model(db")
     defined["db"].close()
     assert len(defined["plan"].moves) == 3
     with closing(sqlite3.connect(tmp_path / "placement.sqlite")) as db:

@@ -14,7 +14,7 @@ STEP = 0.25
 def load_recipe():
     """Return the names that the fencing guide defines, and the durable counters that build on them."""
     recipe = defined_by("fencing.md", "CLAIM =", "def add_one")
-    return defined_by("shard-state.md", "class Counters", **recipe)
+    return defined_by("leaders-and-shards.md", "class Counters", **recipe)
 
 
 @contextmanager

@@ -18,10 +18,7 @@ from .programs import defined_by
 
 @pytest.fixture(scope="module")
 def guide() -> dict[str, Any]:
-    return {
-        **defined_by("leaders-and-shards.md", "import asyncio", "async def report"),
-        **defined_by("shard-state.md", "async def count"),
-    }
+    return defined_by("leaders-and-shards.md", "import asyncio", "async def report", "async def count")
 
 
 @virtual
@@ -47,8 +44,9 @@ async def test_the_guides_program_reports_on_one_member(
 
 @virtual
 async def test_the_guides_counter_answers_calls(network: VirtualNetwork, guide: dict[str, Any]) -> None:
-    async with rapid.Cluster(network.address(), settings=rapid.Settings.local()) as cluster:
-        assert await guide["count"](cluster, "ann") == 1
+    cluster = rapid.Cluster(network.address(), settings=rapid.Settings.local())
+    async with cluster, guide["create_counters"](cluster) as counters:
+        assert [await guide["count"](counters, "ann") for _ in range(2)] == [1, 2]
 
 
 @pytest.mark.parametrize(
@@ -61,11 +59,13 @@ async def test_the_guides_counter_answers_calls(network: VirtualNetwork, guide: 
     ],
 )
 def test_the_copies_of_a_program_reunite_after_their_only_seed_has_restarted(
-    page: str, function: str
+    page: str, function: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program = defined_by(page, '"__main__"', f"async def {function}", print=lambda *_, **__: None)[function]
 
     async def main(network: VirtualNetwork) -> None:
+        # simulated processes receive no signals
+        monkeypatch.setattr(type(asyncio.get_running_loop()), "add_signal_handler", lambda *_: None)
         seed, *others = hosts = [network.address() for _ in range(3)]
 
         def count_members(host: str) -> int:

@@ -15,7 +15,7 @@ from .programs import defined_by
 
 async def test_the_service_runs_every_placed_shard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    page = defined_by("placement.md", "Model(db", "Placed(")
+    page = defined_by("guides/placement.md", "Model(db", "Placed(")
     page["db"].close()
     started: asyncio.Queue[str] = asyncio.Queue()
 

@@ -22,9 +22,10 @@ def test_a_page_of_the_reference_is_current(name: str) -> None:
     assert committed.splitlines() == pages.render(name).splitlines(), "run `make reference`"
 
 
-def test_the_reference_has_no_page_that_is_not_generated() -> None:
+def test_the_reference_has_no_unknown_page() -> None:
     committed = {page.relative_to(pages.REFERENCE).as_posix() for page in pages.REFERENCE.rglob("*.md")}
-    assert committed == set(pages.PAGES)
+    written = {"compatibility.md", "formats.md", "placement.md", "torchrun.md"}
+    assert committed - written == set(pages.PAGES)
 
 
 @pytest.mark.parametrize(

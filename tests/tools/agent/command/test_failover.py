@@ -144,7 +144,7 @@ async def test_celery_beat_sends_from_one_member_and_fails_over(programs, tmp_pa
 
     def start(number):
         line = (
-            recipe("run-command.md", "celery -A")
+            recipe("run-once.md", "celery -A")
             .replace("/etc/rapid/secret", str(tmp_path / "secret"))
             .replace("\\\n", " ")
             .replace("--listen 10.0.0.5:7400", f"--listen {seeds[number]}")
