@@ -52,6 +52,36 @@ class Admin:
     locks. Restrict access to operators. It can be created before or after the member starts: its history
     begins with the last 128 removals.
 
+    **In an application**, the endpoint differs from the agent's:
+
+    - When mounted, ``Admin`` relies on your server's request limits and does not check the ``Host`` header.
+    - Behind a load balancer, or with several workers on one port, each request may reach a different member.
+      In that case use ``serve()``, with a separate port for each member.
+    - When mounted, it does not answer while your event loop is blocked, or before your application has
+      started. With the FastAPI lifespan, the application starts only after your member has joined. Ask
+      another replica then, or use ``rapid status``.
+    - ``rapid leave`` closes the member, but your process keeps running. From then on, ``/livez`` returns 503.
+    - Each event stream ends after 5 s with the event ``resume``, because an open response would keep your
+      server from shutting down. The page and ``rapid watch`` reconnect without losing events.
+
+    **Limits.** In the agent and with ``serve``, the endpoint accepts up to 64 connections and 16 event
+    streams. A request may have 16 KiB of headers and 64 KiB of body, and must arrive within 5 s. A client
+    that does not read its response for 10 s is disconnected.
+
+    **History.** An agent remembers the last 4,096 removals, with the alerts that it received for them. A
+    non-voting agent receives few alerts, so it also asks three voters what they saw in the last ten minutes.
+
+    If all members that had entered a context, such as ``rapid.shards``, have gone, the page keeps listing
+    that context until a member enters it again. ``GET /work`` lists the latest 100 such contexts under
+    ``without_worker``.
+
+    **Prometheus targets.** ``/targets?key=`` names another metadata key than ``metrics``. A member without
+    the key is listed with its own host and this agent's admin port. ``?port=`` sets a different port for such
+    members, and ``?port=0`` omits them.
+
+    The names of a target's labels are ``__meta_rapid_`` followed by ``cluster_id``, ``endpoint``,
+    ``node_id``, ``votes`` or ``metadata_KEY``. Sick members are omitted unless you add ``?sick=include``.
+
     Args:
         cluster: The member, asynchronous or blocking. With None, it is the one that
             :func:`rapid.integrations.fastapi.lifespan` has started for the application.

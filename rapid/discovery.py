@@ -10,6 +10,19 @@ logged once and counted in ``stats`` as ``seed_lookups_failed``. The timeout is 
 ``settings.join_attempt_timeout``, and the same again for resolving names. :func:`command` has its own
 timeout, and :func:`witness` allows up to two sevenths of a long ``wait``. A late DNS response is used at the
 next attempt, except with a witness. If a provider returns no seeds, the member waits until it does.
+
+**The advertised address.** With ``advertise="auto"``, a member never chooses a loopback address if the seeds
+are on other hosts. If the member finds no route to any seed within 25 s, or ``join_timeout`` if that is
+shorter, it raises ``BindError``. Without seeds, a member that listens on all addresses resolves its own host
+name, which must have exactly one local address besides loopback. If that name maps to loopback, and there are
+no other seeds, the member takes the IPv4 address of the machine's only network interface (on Linux), or else
+the address of its default route.
+
+**Service meshes.** Exclude the member's port from the sidecar in both directions, and use TLS. Members must
+be able to reach each peer individually. A proxy also accepts connections for a process that has crashed, so
+the others detect the crash later. In Istio, list the port in the annotations
+``traffic.sidecar.istio.io/excludeInboundPorts`` and ``excludeOutboundPorts``. In Linkerd, use
+``config.linkerd.io/skip-inbound-ports`` and ``skip-outbound-ports``. We have not tested either mesh.
 """
 
 from __future__ import annotations
@@ -55,6 +68,38 @@ server has answered."""
 def dns(name: str, port: int) -> SeedProvider:
     """Provide all addresses (A and AAAA records) of one name, such as a headless service in Kubernetes.
 
+    The following rules also apply to host names in a list of seeds.
+
+    With TLS certificates, a process connects to a seed's name in order to verify it. The name then counts as
+    one seed, unless all certificates share a ``server_name``.
+
+    A name server that is down delays each look-up by 5 s. A joiner waits that long for a name or for SRV
+    records, and uses a late answer at its next attempt. A connection waits 15 s for its name. A witness
+    cannot use late answers, so give it a ``wait`` of more than four times the slowest look-up.
+
+    A member resolves a seed's name at these intervals:
+
+    - Every 1 to 2 s: any member offers exclusive work. The ownership proof needs these look-ups, because a
+      second cluster may start at a new address of that name. Only the first 20 members ask so often.
+    - About every second: one of the name's addresses is not a member, or the quorum is lost.
+    - 14 times in each ``wait``: it has a witness.
+    - About every 5 s: it has joined less than 20 s ago.
+    - Every 10 to 17.5 s: otherwise, with up to four members. Larger clusters share these look-ups at random,
+      and together make fewer than one a second.
+
+    The last rule lets an idle cluster notice that its name has moved to a new cluster, within the 20 s in
+    which the new members still move by themselves. If more than four members run and only a few have the name
+    among their seeds, it may notice too late. A provider, including the query for SRV records, is called
+    about every 5 s, and less often above 20 members.
+
+    A process recognises itself among the seeds by its short or full host name, even if that name maps to
+    loopback. It never listens on more addresses than you give it.
+
+    **IPv4 and IPv6.** One host may appear among the seeds twice, with an IPv4 and an IPv6 address. To avoid
+    counting a host twice, the majority of the seeds is calculated from only the IPv4 or only the IPv6
+    addresses, whichever are more numerous. If some of your hosts have only IPv4 and others only IPv6, that
+    majority is too small, so set ``bootstrap_expect`` to more than half of all hosts.
+
     Args:
         name: The host name.
         port: The port that all of the members listen on.
@@ -70,6 +115,10 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
 
     The seeds are ordered by priority, then by weight, the heaviest first, then by name, so that the order
     is the same everywhere.
+
+    With ``resolver``, a member asks both the system and that resolver for a target's addresses, and prefers
+    the system's. It waits up to 4 s for the system at the first look-up, and after that only briefly, until
+    the system has resolved the target. Raise the resolver's ``lifetime`` if it needs more than 5 s.
 
     Args:
         name: The name of the service, such as ``_rapid._tcp.example.org``. Without a trailing dot it is also
@@ -133,6 +182,91 @@ def kubernetes(
     The selector must match the pods of all releases, or each release forms its own cluster. A member logs a
     warning if the selector has a label such as ``version``.
 
+    **Which pods are listed.** Kubernetes shows a lost node by setting the pod's condition ``Ready`` to false
+    while ``ContainersReady`` stays true. A pod that is unready only because of a readiness gate stays listed.
+
+    If no container declares the member's port, a pod stays listed as long as any of its containers runs. The
+    others still count its member as crashed when one container has exited and the port refuses connections. A
+    service mesh accepts connections on behalf of a crashed container, so with a mesh you must declare the
+    port.
+
+    Each look-up reads the current state from the API server, so a member never gets an outdated list. The
+    provider reloads rotated tokens and certificates, and pauses when the server responds with
+    ``Retry-After``. It always uses the pod's service account, and ignores kubeconfig files and proxy
+    settings. It verifies the server's certificate and name as kubectl does, so it also accepts the
+    authorities of older clusters, which Python 3.13 rejects by default, and a bundle in rotation.
+
+    **Other pods with the same labels.** A worker or a Job may share the labels of your service without being
+    a member. Such a pod is harmless if it refuses connections to the members' port. If a network policy drops
+    them, or a service mesh accepts and closes them, the members cannot tell it from a replica that is cut
+    off. It then keeps a new cluster from beginning work, and may keep a running cluster from resuming after
+    an outage of the API server.
+
+    Members name such a pod in their status and their log. Narrow the selector, or pass the port's name, as in
+    ``port="rapid"``, which lists only the pods that declare that port.
+
+    **A selector that splits a rollout.** If the selector differs between releases, new pods start a second
+    cluster. So a cluster with a witness searches the namespace before it begins or resumes exclusive work. It
+    probes the unlisted pods that have its own controller, image or container name. While one of them runs
+    another cluster with the same ``cluster_name``, it does no exclusive work, and its status names that pod.
+
+    The two clusters do not merge. The waiting one begins work about one ``wait`` after the other's last pod
+    has gone, and gets none of the shards' state. Until then it cannot serve sharded requests, so correct the
+    selector. The rule *Sibling* in ``docs/internals/ownership.md`` says which cluster waits.
+
+    The search needs no further permission, and has these limits:
+
+    - It covers one namespace. With 500 running pods or more, it covers only those that match one of the
+      selector's labels.
+    - Outside its own Deployment, it misses a cluster that has no name or does not answer, as with another
+      secret or a network policy. A StatefulSet, DaemonSet, Job, CloneSet or ReplicationController counts like
+      a Deployment. An operator's resource does not, because its pods may have any role.
+
+    **Two services with one name.** Two installations of one program in a namespace look like two releases, so
+    only one does exclusive work. Give each its own ``cluster_name``. A running cluster cannot change its
+    name, so in that case pass ``search_namespace=False`` to ``discovery.kubernetes``, or
+    ``--no-search-namespace`` to the agent. Roll that out in both services, or the other one stops at its next
+    search.
+
+    **Many replicas.** With a witness and its default ``wait``, each member sends one request a second to the
+    API server, and each response contains all unfinished pods of the service. The load therefore grows with
+    the square of the number of replicas, and 100 would keep several of the server's cores busy. A longer
+    ``wait`` makes members ask less often. Above 30 members, allow at least one second per member, such as
+    ``wait=50`` for 50 members.
+
+    Before Kubernetes 1.31, the API server reads all pods of the namespace from etcd for each request, so
+    avoid large namespaces there.
+
+    **An outage of the API server.** With the default ``wait``, a restart of the API server stops exclusive
+    work, and so does a single 429 response with ``Retry-After: 8``. The work resumes a few seconds after the
+    server is back, if the pods' objects are unchanged. If Kubernetes has changed all of them meanwhile, for
+    example their condition ``Ready``, the work resumes after the delay of a new cluster.
+
+    To keep working through an upgrade of the control plane, choose a ``wait`` of twice the longest outage,
+    plus two minutes. An outage of five minutes needs ``wait="12m"``.
+
+    The cluster keeps working during a rollout, so deploy with the default first, and raise ``wait``
+    afterwards. Joins, rollouts and the failover from a crashed minority take no longer than before. Members
+    then ask every 10 s, and accept answers that take up to a fifth of ``wait``. The price is a slower
+    recovery:
+
+    - A new cluster begins work, as after the first deployment or the loss of all pods: after 17 s by default,
+      and after 13 minutes with ``wait="12m"``.
+    - Half of the replicas are lost simultaneously, and Kubernetes has unlisted them: work resumes after about
+      20 s by default, and after 13 minutes with ``wait="12m"``.
+    - An outage outlasts half of ``wait``, and changes all pods: work resumes 17 s after its end by default,
+      and 13 minutes after its end with ``wait="12m"``.
+
+    No ``wait`` helps a process that starts during the outage. It cannot join, so it serves no HTTP and exits
+    with ``JoinError`` until the API server is back. If these costs are too high, use durable voters.
+
+    **What is tested.** ``make kubernetes`` applies each manifest of ``deploy/kubernetes`` to the real control
+    plane of Kubernetes 1.34 and CoreDNS, with RBAC and under the restricted pod security standard. Test code
+    stands in for the scheduler, kubelet, kube-proxy, volumes and network plug-in. It runs the library in
+    Linux namespaces, with the manifest's arguments, probes, hooks and network policies. In the two
+    Deployments, only requests to a frozen or lost pod may fail. The check does **not** cover the image, a
+    container runtime, resource limits, separate machines, volume attachment, IPv6 or service meshes.
+
     Args:
         selector: The labels, or a selector as for ``kubectl get pods -l``, such as ``"app=shop"``.
         port: The members' port, or its name in the pods' ``ports``. A pattern such as ``"rapid*"`` lists
@@ -182,6 +316,14 @@ def command(
     ``null`` and ``None`` are skipped. An exit status other than 0 is a failed look-up. The seeds are sorted,
     so that all members agree on the first one.
 
+    The program may print a heading above a single column of addresses. If the output contains an object, a
+    table or a truncated list, the look-up fails with an error that names the line.
+
+    Quote the words of ``--seed-command`` as in a POSIX shell. On Windows, a backslash escapes only a double
+    quote, so a Windows path needs no doubled backslashes. Windows runs a batch file, such as ``az.cmd``,
+    through ``cmd.exe``. The library quotes that shell's operators, but the shell still expands ``%NAME%``,
+    and misreads an argument that has both an operator and a double quote.
+
     Args:
         arguments: The program and its arguments.
         port: The port for hosts that are printed without one.
@@ -221,6 +363,27 @@ def directory(path: str | os.PathLike[str]) -> SeedProvider:
     Pass the result directly to ``Cluster(seeds=...)``. If you wrap it in another provider, it lists the seeds
     but does not register this member.
 
+    Each seed updates the modification time of its file every 2 s. A seed that has not done so for 6 s moves
+    to the end of the seed list, so that a suspended process cannot prevent the others from founding a
+    cluster. The files of processes that have exited are deleted after a minute.
+
+    Members never assume that a process is gone for good if it is suspended, has a ``state`` file, or runs on
+    another host.
+
+    On Linux, the file locks also shorten two waits, but the work of a member with a state file does not move
+    sooner.
+
+    - Do not share the directory between Windows and WSL, which need not see each other's locks.
+    - Members ignore files that they may not read, malformed lines, and everything after the first 1 MiB of a
+      file.
+    - Containers on one host may share the directory as a volume. Unless they also share a network namespace,
+      they must listen on ``0.0.0.0:0`` with ``advertise="auto"``. If they listen on loopback, ``start()``
+      raises ``BindError``.
+
+    Without a directory, a voter that has seeds and a random port logs a warning. Members learn that a process
+    is gone when a new process answers at its address, but such a voter restarts at another address. If most
+    of these voters were killed, the survivors would keep waiting for them, and admit no new members.
+
     Args:
         path: The directory, on a local disk. It is created if necessary, accessible only to this user. Anyone
             with write access can add seeds. ``~`` is the home directory, unless the service already uses a
@@ -254,6 +417,70 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
     Give all members the same witness and ``wait``, and pass the result directly to ``Cluster(seeds=...)``. It
     cannot be combined with ``state`` or ``cluster_id``. Except with :func:`kubernetes`, the default
     ``join_timeout`` of 30 s is doubled, because a DNS cache can hide a new replica for that long.
+
+    **Decisions.** These times are for the default ``wait`` of 14 s.
+
+    - A new process is not listed yet. It waits before it joins. After ``join_timeout`` it raises
+      ``JoinError``.
+    - For 8 s, a member is not listed or cannot get the list. It stops exclusive work, and reports that it is
+      not ready until it is listed again.
+    - A listed replica does not answer. A new cluster, even one that an operator has forced, begins no
+      exclusive work until that replica answers, refuses connections, or has been off the list for ``wait``.
+      With ``discovery.kubernetes``, a new process does not found a cluster either.
+    - Some look-ups fail. Running work continues, but a new cluster restarts its ``wait``. If the previous
+      look-up succeeded, one that fails quickly is retried up to three times before it counts as failed.
+
+    If the cluster contains a durable voter, members with a witness keep waiting for it when it is missing,
+    because it may return with its state.
+
+    **Host names and further addresses.** Members treat the entries of the list as follows:
+
+    - Host names: they resolve the names at each look-up. They connect by name if the members advertise these
+      names, and otherwise by IP address. Certificates must contain that name or address, or a shared
+      ``server_name``.
+    - A name that does not exist: they ignore it. Do not remove a replica from a fixed list by deleting its
+      DNS record: the replica may still find its name in ``/etc/hosts``, and keep working.
+    - A name that cannot be resolved at the moment: they treat it as a listed replica that does not answer,
+      and running work continues. If a member can resolve no name but its own, its whole look-up counts as
+      failed.
+    - Several addresses of one replica, such as IPv4 and IPv6: they try each address, which must either reach
+      the member or refuse connections. If a firewall drops the packets, the address counts as a replica that
+      does not answer.
+
+    **DNS as the witness.** DNS stops listing a pod when it begins to terminate, so its member should leave
+    within half of ``wait``, or its shards become idle. Cached answers delay each join and each recovery, so
+    the default ``join_timeout`` is doubled.
+
+    Members that ask different caches can also see different lists at the same moment. A shard can then get
+    two owners, unless ``wait`` is more than five times the age of the oldest answer that a cache may return.
+    Look up ``ttl`` and ``cache`` with ``kubectl -n kube-system get configmap coredns -o yaml``, and choose:
+
+    | name service | oldest answer | ``wait`` |
+    |---|---|---|
+    | no cache, or a single cache for all pods | the same for all members | the default |
+    | several CoreDNS replicas, with a ``ttl`` of 5 or less, or none | 5 s | 35 s |
+    | the same behind NodeLocal DNSCache | 10 s | 60 s |
+    | several CoreDNS replicas, with ``ttl 30`` and ``cache 30`` | 30 s | 160 s |
+    | the same behind NodeLocal DNSCache | 35 s | 185 s |
+
+    ``deploy/kubernetes/deployment-dns.yaml`` sets ``wait`` to 185 s, so a new cluster begins exclusive work
+    after four to five minutes.
+
+    **No ``wait`` is safe if a name server keeps giving old answers.** A cache with ``serve_stale`` does that.
+    So does any CoreDNS replica that loses its connection to the API server: it stays ready, and answers from
+    the last state that it saw. If such a replica is cut off together with some of your pods, both sides of
+    the partition can work on the same shard. ``discovery.kubernetes`` does not have this risk.
+
+    By default, CoreDNS caches an answer for at least 5 s, even if the answer is about to expire. A second
+    cache, such as NodeLocal DNSCache, therefore makes the oldest answer 5 s older. If the first cache has the
+    option ``keepttl``, the oldest answer is instead as old as the cache lifetimes of both added together.
+
+    A member that notices outdated answers logs ``the witness lags behind``, and suggests a ``wait``. Only a
+    join can reveal outdated answers, so ``wait`` may be too short even without this warning.
+
+    **What is tested.** Simulated Deployments of 1 to 10 replicas must recover from faults without help, and
+    no shard may ever have two owners. Work must resume within 30 s after the platform gives up on a host, or
+    later with a cache or a longer ``wait``.
 
     Args:
         provider: Lists the advertised address of each replica. Each member calls it 14 times during ``wait``,

@@ -37,6 +37,25 @@ class RejoinDelayed:
     """This evicted member has not been readmitted yet, and keeps trying.
 
     Reported after ``settings.join_warning`` seconds, and then at intervals that double.
+
+    Flap damping begins with the third eviction in a row, or with the fifth if the member stays for 50 s or
+    more between evictions.
+
+    The member is then on probation, and rejoins only after its links have worked without interruption for a
+    period. The period is 1.5 times the last period or the last stay, whichever is longer, within the limits
+    of 30 s and ``rejoin_damping``. The 30 s and the 50 s scale with ``probe_interval``. After a repair, the
+    member is back within its period and another 30 s.
+
+    A member rejoins without probation in these cases:
+
+    - It was evicted for its own pause, as in a debugger, on a suspended laptop or during a long call.
+    - Most members have seen an outage or noise within the last minute.
+    - It votes, and fewer than three voters are in the view. A voter with a seat is therefore never damped.
+    - Its cluster has lost the quorum, or was replaced.
+
+    Slow links count as working if the other members' links are slow too. ``rejoin_timeout`` does not run
+    during flap damping. A member mistakes a virtual machine that is paused with its clock for a bad link, so
+    set ``rejoin_damping`` to 30 or 0 on such machines.
     """
 
     waited: float
@@ -95,6 +114,26 @@ class OtherClusterFound:
     """A member of another cluster answers at the address of a seed or of a member.
 
     Reported once for each cluster, and once more when this member moves there.
+
+    A cluster that is new, has one member or has no quorum is reported only after ``seed_probe_interval``,
+    because a restart leaves such clusters for a moment. The members of a new cluster wait as long before they
+    report any other.
+
+    A member of the lower-ranking cluster moves only if the other cluster has a quorum, and the first matching
+    rule allows it:
+
+    - If one cluster replaces the other by force, it moves unless ``rejoin=False``.
+    - If ``merge=True``, it moves.
+    - If ``cluster_id`` is set, it stays.
+    - If the member is a durable voter without a quorum, and most voters are durable, so its peers may still
+      return, it stays.
+    - If the clusters have the same name, and ``merge`` is not False, it moves.
+    - If the member is alone, or its cluster has ended or still waits for its seeds, it moves.
+    - If the member is a voter that finds the other cluster just after a suspension or a lost quorum, it
+      moves.
+    - If the member joined less than 20 s ago, not counting start-up grace periods or time in which the other
+      cluster had no quorum, it moves.
+    - Otherwise, it stays, and you must restart it.
     """
 
     endpoint: Endpoint

@@ -160,6 +160,21 @@ def as_seeds(values: Iterable[str | Endpoint]) -> tuple[Endpoint, ...]:
 def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
     """Provide a fixed list of seeds. Passing the list as ``seeds=`` is equivalent.
 
+    **Seeds that do not answer.** A joiner first waits 5 s for an answer, so that it does not add to the load
+    of busy seeds. If it has more than five seeds, it then asks the others within 3 s, up to 20 a second. So
+    it finds a running seed among 60 within 9 s. These times scale with ``join_attempt_timeout``. Once a seed
+    has answered late or reported a mass join, the joiner waits up to 4 s for each seed instead.
+
+    With ``bootstrap_expect``, a seed may omit its own address if the other seeds list it.
+
+    **A load balancer as the seed.** Members open a new connection to the balancer for each request, so that
+    they reach different replicas. In a small cluster, each opens about two a second.
+
+    If a starting replica reaches itself, it tries ten more times, and founds a cluster if no member has
+    answered. Clusters that are founded simultaneously normally merge before they start exclusive work.
+    However, replicas meet by chance, so both could start work first. This is very unlikely if the balancer
+    spreads connections evenly, but the ownership proof does not rule it out.
+
     Args:
         seeds: The addresses, as ``host:port`` or endpoints.
 

@@ -28,6 +28,17 @@ CURED_AFTER = 60.0
 class SelfCheck:
     """A health check of this process, with custom timing. Pass it as ``Cluster(self_check=...)``.
 
+    If a synchronous check hangs, the next call waits for ``hung_after``, in case they share a connection. If
+    your calls share nothing, pass ``hung_after=0`` for faster detection. With ``rapid.blocking.Cluster``, an
+    async check runs on the library's event loop.
+
+    Each change of health causes a view change and moves work, so the library limits flapping. A member stays
+    sick for at least a second. Each time it falls sick again within a minute, that minimum doubles, up to
+    30 s.
+
+    The library stores the reason for a failure in the member's metadata, under keys that begin with
+    ``rapid.``, and reserves 300 bytes of the metadata for this purpose.
+
     Args:
         function: Takes no arguments, and returns True while the process can do its work. Any other result or
             an exception is a failure. All members can see the exception's message. An async function runs on

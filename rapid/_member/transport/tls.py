@@ -35,6 +35,47 @@ class TLS:
     files are checked at each new connection, and reloaded if one has changed. If the new files do not match
     each other, the error is logged and counted, and the last valid files stay in use.
 
+    **Certificates.** The files must meet these requirements:
+
+    - A certificate must be valid for both server and client use. Its key must be unencrypted and allowed to
+      sign. RSA, P-256 and P-384 always work; the installed gRPC decides on other keys and unusual chains.
+    - Its alternative names must include the advertised host, or ``server_name`` if that is set. Otherwise
+      ``start()`` raises ``TLSError``. The common name does not count, and a trailing dot makes no difference.
+
+    PyPI's grpcio has BoringSSL, which rejects the following. Builds with OpenSSL, such as conda-forge's,
+    accept most of them.
+
+    - a member's key other than RSA, P-256 or P-384
+    - Ed448, RSA-PSS or brainpool keys in an authority, or SHA-3 signatures
+    - name constraints on IP addresses, above a certificate with such an address
+    - certain critical extensions, or an expired root above a trusted intermediate authority
+
+    For such a chain, ``TLS()`` tries a handshake on loopback in a child process, and refuses the files if it
+    fails. If it cannot run, as in a frozen application, a start logs a warning, and a reload keeps the
+    previous files. A reload also uses these until the handshake has ended. Only the member's own chain is
+    checked.
+
+    **Rotation.** A member cannot detect a ``ca`` file that was truncated exactly between two certificates.
+    ``TLS()`` warns of two authorities that gRPC cannot tell apart. To renew the authority with its old key
+    and name, add the new certificate to every ``ca``, before or after the old one. A member ignores a copy
+    that has expired or is not yet valid, as long as it has a valid one.
+
+    **Failed handshakes.** gRPC does not tell the server why a handshake has failed, so the counter
+    ``handshakes`` also includes plain TCP health checks. Set your alert on ``handshakes_failed`` instead.
+
+    **Access to the status.** Anyone who can connect to a member's port, and passes its TLS checks, can
+    request its status and list the members' metadata. With ``verify_address=True``, listing needs a
+    certificate that names a member's host.
+
+    ``cluster_name`` is not a password: a member tells it to every process that it refuses.
+
+    The library's own thread answers, so you get a report even while the application is blocked, unless it
+    holds the GIL. The list of ``rapid members`` is always one whole view, which arrives in pages.
+
+    A member answers ten status requests per second, in bursts of up to 20, and fewer if they would take more
+    than 5 % of its thread's time. It refuses further requests. Each page of ``rapid members`` counts as a
+    request, and a member sends at most four lists at a time.
+
     Raises:
         TLSError: An option is not valid, or the files do not match each other. The error names the field.
     """
@@ -93,6 +134,37 @@ class TLS:
 
         The member derives a certificate authority from ``secret``, and issues itself a certificate that never
         expires. The keys stay in memory.
+
+        Each process derives the same Ed25519 certificate authority from the secret with scrypt, and its own
+        certificate has a P-256 key. A pickled ``TLS`` object contains a private key.
+
+        The library **refuses** these values:
+
+        - An empty value, so that a failed ``$(cat ...)`` does not leave the port unprotected.
+        - A value with fewer than 32 characters, or fewer than 8 different ones.
+        - A value that consists mostly of words and patterns, such as
+          ``change-me-to-a-long-random-value-in-production``. The check measures the value's length, but
+          counts each separate word as only one character, and each repetition or sequence such as ``abcd`` as
+          two. This reduced length must be at least 20.
+        - Text that contains anything other than printable ASCII, or that begins with ``RAPID_SECRET=``.
+
+        The following values are **accepted with a warning**:
+
+        - English words that are run together, or a sequence of neighbouring keys on a keyboard.
+        - A path, a URL, or a reference that your platform has not resolved, such as ``arn:aws:...``. The
+          library uses that text itself as the secret.
+        - The raw bytes of a text file that is not plain ASCII, if you pass them to ``from_secret``. They are
+          used as one binary secret, which differs from the secret that ``from_secret_file`` reads from the
+          same file.
+
+        The library ignores spaces and quotation marks around a secret. A ``#`` after a separator begins a
+        comment.
+
+        A generated password may itself contain commas or ``#``. If splitting the password at these characters
+        would produce a part that is too weak, the library uses the whole password as one secret. However, if
+        one part is a valid hexadecimal or Base64 secret, the value looks like a mistyped list and is refused.
+        To list several such passwords, separate them with spaces or line breaks, and quote any that begins
+        with ``#``.
 
         Args:
             secret: At least 32 random characters or bytes, for example from ``openssl rand -hex 32``. A
