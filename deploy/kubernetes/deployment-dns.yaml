@@ -65,7 +65,7 @@ spec:
             # the final dot spares each look-up the search domains
             - name: REPLICAS
               value: shop-members.$(POD_NAMESPACE).svc.cluster.local.
-            # for a name cache of 30 s behind NodeLocal DNSCache; docs/operations/witness.md says when less will do
+            # for a name cache of 30 s behind NodeLocal DNSCache; help(rapid.discovery.witness) says when less will do
             - name: WITNESS_WAIT
               value: "185"
             - name: RAPID_SECRET

@@ -1,4 +1,4 @@
-"""Describes a member for ``rapid status``. docs/operations/status.md lists the keys, and releases only add
+"""Describes a member for ``rapid status``. docs/reference/formats.md lists the keys, and releases only add
 some.
 """
 

@@ -29,7 +29,7 @@ SECRETS = ("secret", "secret_file")
 
 @dataclass(frozen=True, kw_only=True)
 class AgentConfig:
-    """The configuration of an agent. ``docs/operations/agent.md`` explains the fields.
+    """The configuration of an agent. ``docs/reference/formats.md`` lists the fields.
 
     The types of the values are already checked. :meth:`cluster` and :meth:`admin_at` check the values
     themselves.
