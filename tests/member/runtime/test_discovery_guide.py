@@ -68,7 +68,7 @@ async def test_what_is_told_of_another_cluster(capsys: pytest.CaptureFixture[str
         seeds.append(str(one.endpoint))
         await one.start()
         alone = one.view.cluster_id
-        watching = asyncio.create_task(defined_by("recovery.md", "def watch")["watch"](one))
+        watching = asyncio.create_task(defined_by("status.md", "def watch")["watch"](one))
         seeds.append(str(other.endpoint))
         said = ""
 

@@ -20,7 +20,7 @@ ANY = "127.0.0.1:0"
 
 @pytest.fixture(scope="module")
 def guide() -> dict[str, Any]:
-    return defined_by("health.md", "is_healthy", "Forgiving")
+    return defined_by("health.md", "is_healthy") | defined_by("timing.md", "Forgiving")
 
 
 class Health:

@@ -1,4 +1,4 @@
-"""The rows about long calls in the first table of docs/operations/busy.md."""
+"""The rows about long calls in the table on the GIL in docs/operations/timing.md."""
 
 from functools import partial
 

@@ -55,7 +55,7 @@ REPORTS = [
 ]
 GUIDE = "".join(
     (Path(__file__).parents[3] / page).read_text(encoding="utf-8")
-    for page in ("docs/operations/agent.md", "docs/internals/operations-details.md")
+    for page in ("docs/operations/agent.md", "docs/reference/formats.md")
 )
 
 
