@@ -19,7 +19,28 @@ def sections() -> Iterator[str]:
     attributes = dict.fromkeys(f"`{name}`" for metric in METRICS for name in metric.attributes)
     yield f"In OpenTelemetry, the labels are the attributes {', '.join(attributes)}."
     yield table(("Prometheus", "OpenTelemetry", "kind", "meaning"), _metrics())
+    yield "## Spans"
+    yield (
+        "With OpenTelemetry, each view change creates a span `rapid.view_change` with the attributes\n"
+        "`rapid.cluster.id`, `rapid.cluster.size` and `rapid.view.version`. The attributes\n"
+        "`rapid.view.joined`, `.removed` and `.updated` each list up to 64 addresses, and each has a\n"
+        "matching `.count`. After a `ViewGap`, the span has `rapid.view.skipped` instead of these lists."
+    )
     yield "## Log events"
+    yield (
+        "If logging is not configured, the library prints errors, and problems with singletons and\n"
+        "shards. It also prints one line with the likely cause for a lost quorum, an eviction, a second\n"
+        "cluster, blocked work, or a peer with a different secret."
+    )
+    yield (
+        "It also warns when a first join takes more than 5 s. The warning waits for `join_warning` while\n"
+        "the cluster is still forming or admitting the member, or the witness lists no running seed."
+    )
+    yield (
+        "Log handlers run on a separate thread, but see the context variables of the code that has\n"
+        "logged, such as its request's user and trace. If 1,000 records are waiting, further ones are\n"
+        "dropped and counted."
+    )
     order = list(LEVELS.values())
     events = sorted(logged_by(ROOT / "rapid"), key=lambda one: (order.index(one.level), one))
     rows = (
