@@ -42,7 +42,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         " waiting for the others to agree. With --state it stays a member: only 'rapid leave' leaves. Other"
         " options are read from the variables"
         " RAPID_LISTEN, RAPID_SEEDS and so on, then from the file; "
-        "docs/operations/agent.md lists all of them."
+        "docs/reference/formats.md lists all of them."
     )
     parser.epilog = (
         "Exit status: 0 after a signal or 'rapid leave', 1 when it could not listen or join or was evicted, 2"
@@ -115,7 +115,8 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
         "--self-check",
         metavar="URL",
         help="mark this member as sick while a GET of this URL returns no 2xx status; it then still"
-        " votes, but gets no work or requests",
+        " votes, but gets no work or requests. The request uses no proxy, follows no redirects, and"
+        " verifies an https certificate; SSL_CERT_FILE may name your own authority",
     )
     option("--self-check-interval", metavar="SECONDS", help="the time between two self-checks (default: 2)")
     option(

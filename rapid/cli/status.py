@@ -42,6 +42,12 @@ def configure(parser: argparse.ArgumentParser) -> None:
         " options, RAPID_* variables or a file."
     )
     parser.epilog = (
+        "In the column WORK, 'orders 3/8' means that three of the eight shards run on that member."
+        " '(stopped)' marks work that the member owns but is not running, because it is waiting for a lease,"
+        " a hand-off or a retry. That is normal for a few seconds after a start or a move, but can also be"
+        " the first sign of a lost quorum. The column REFUSES lists refused joiners, if there are any. The"
+        " command also asks the members' seeds and recently failed members, and checks each service of a"
+        " --seed-directory separately. "
         "Exit status: 0 for a healthy cluster, 1 for an unhealthy one, 2 for bad arguments, 3 when no"
         " member reports its status."
     )

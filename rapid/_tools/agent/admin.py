@@ -442,7 +442,7 @@ def _error_response(status: int, problem: str) -> JSONResponse:
 async def _not_found(request: Request, error: Exception) -> Response:
     status = getattr(error, "status_code", 404)
     return _error_response(
-        status, f"not found: {request.method} {request.url.path}; docs/operations/agent.md lists all routes"
+        status, f"not found: {request.method} {request.url.path}; docs/reference/formats.md lists all routes"
     )
 
 

@@ -163,11 +163,11 @@ async def test_what_is_not_there(stub: Stub) -> None:
     async with stub.serving() as where:
         assert await get(where, "/nothing") == (
             404,
-            {"error": "not found: GET /nothing; docs/operations/agent.md lists all routes"},
+            {"error": "not found: GET /nothing; docs/reference/formats.md lists all routes"},
         )
         assert await get(where, "/leave") == (
             405,
-            {"error": "not found: GET /leave; docs/operations/agent.md lists all routes"},
+            {"error": "not found: GET /leave; docs/reference/formats.md lists all routes"},
         )
         assert (await post(where, "/members"))[0] == 405
 
