@@ -45,5 +45,7 @@ def decode(text: str) -> Reason:
 
 def find_required_setting(text: str) -> str | None:
     """Return the cluster's setting, such as ``k=10``, if a text quotes a refusal because of K, H or L."""
+    if "cluster's is" not in text:  # each joiner of a slow mass join would compile the pattern
+        return None
     found = re.search(MISMATCH.format("([khl])", r"\d+", r"(\d+)"), text)
     return found and f"{found[1]}={found[2]}"
