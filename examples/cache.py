@@ -5,7 +5,12 @@ python examples/cache.py 127.0.0.1:7401 127.0.0.1:7400
 curl --location --request PUT --data blue URL/colour
 curl --location URL/colour
 
-A key is missing for a moment while it moves. A crash or an eviction loses the keys of that replica.
+A replica publishes its role and URL only after its server listens, and withdraws them before it leaves the
+cluster. `update()` replaces all metadata.
+
+A key is missing for a moment while it moves, and is lost if its hand-off fails. A crash or an eviction loses
+the keys of that replica. After a long pause, a replica may serve stale values until it learns of its
+eviction.
 """
 
 import asyncio

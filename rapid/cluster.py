@@ -63,6 +63,22 @@ class Cluster(Lifetime):
     The protocol runs on a background thread, so the process stays a member even if the application blocks its
     event loop. You can use a ``Cluster`` from any event loop, but not across a fork.
 
+    Views, changes, rings, tokens and errors can be pickled; a ``Cluster`` cannot. Views, changes and the
+    status are dataclasses, so ``json.dumps(dataclasses.asdict(view), default=str)`` works. FastAPI's encoder
+    needs ``custom_encoder={rapid.NodeId: str}``.
+
+    **SIGTERM.** If the program has no handler for SIGTERM, the library's handler halts the main thread,
+    leaves the cluster and terminates the process. :meth:`leave` lists the timeouts.
+
+    - There is no handler on Windows, or if SIGTERM is ignored.
+    - Signals within 0.75 s count as one.
+    - PID 1 exits with status 143.
+    - The halted code keeps its file locks and connections until the process exits, which can be just after
+      the next owner has started.
+    - ``signal.getsignal`` reports the handler as ``SIG_DFL``. So the member also leaves when another handler,
+      such as uvicorn's, restores the default and raises the signal again. ``sigaction`` does see the handler,
+      so install C handlers before the first member starts.
+
     Args:
         listen: The address to listen on, as ``host:port``; port 0 picks a free port.
         seeds: The addresses to contact in order to join, or a function that returns them (see
@@ -238,6 +254,33 @@ class Cluster(Lifetime):
 
         A member that was never started, could not join or is already closed has no cluster to leave, so this
         call just closes it. Idempotent.
+
+        **Timeouts.** They depend on how the member ends, in :mod:`rapid.blocking` too:
+
+        - This call, or a normal exit from the context: the hand-off has the work's ``handoff_timeout``, and
+          the leave has ``leave_timeout``.
+        - An exception, a cancellation or Ctrl-C that reaches the member's context: the hand-off has
+          ``exit_timeout``. The leave has the rest of that time, and by default at least half of it.
+        - The end of a program that has not closed its member: there is no hand-off, and the leave has
+          ``exit_timeout``.
+        - SIGTERM without a handler: there is no hand-off. The leave has ``exit_timeout``, plus one lease
+          duration with exclusive work. After a second SIGTERM, the member does not stay for its vote.
+        - A second Ctrl-C, or a cancellation during these steps: the hand-off ends. The leave has at most half
+          of ``exit_timeout``, and the member does not stay for its vote.
+        - SIGHUP without a handler, SIGKILL, ``os._exit()`` or :meth:`close`: the member neither hands off nor
+          leaves, and the others detect a crash.
+
+        A context such as :func:`rapid.shards` exits before the member's own, so its drain has
+        ``handoff_timeout`` even after Ctrl-C.
+
+        By default, the member waits beyond the timeout for its lease to expire. A voter also stays, with a
+        warning, while a majority answers but has not agreed, because the others may need its vote. If another
+        host has just gone silent, that takes about 6 s, or 32 s with ``Settings.wan()``.
+
+        If you set ``exit_timeout`` or ``leave_timeout``, even to the default value, it is a strict limit. The
+        hand-off then ends up to half of ``probe_timeout`` early, and work that stops slowly can prevent the
+        leave. A lease of 20 s or more needs a longer ``leave_timeout``. A member that could not leave counts
+        as failed: this call raises :class:`LeaveTimeout`, and the other endings log a warning.
 
         Raises:
             LeaveTimeout: The others have not agreed within ``settings.leave_timeout``. The member is closed
@@ -523,6 +566,13 @@ class Cluster(Lifetime):
         Closing this member stops the callbacks without calling ``removed``. A running callback gets one
         second to finish.
 
+        A slow call can outlast the closing, so iterate over a copy of any collection that it changes. The
+        calls share one task, so a late cancellation of that task fails the call that is then running. The
+        library warns if a call takes 30 s, if the calls fall 30 s behind, and when it first merges views.
+
+        You may call this method before the member starts. After an eviction, this member itself is removed
+        and joins again. A process that resumes from a state file before its removal causes neither call.
+
         Args:
             joined: Called with each :class:`Member` that is new in the view.
             removed: Called with each member that left or failed, as last passed to ``joined`` or ``updated``.
@@ -636,6 +686,9 @@ class Cluster(Lifetime):
         The callback runs on the caller's event loop or, if there is none, on the loop that ran :meth:`start`.
         Its exceptions are logged and counted in ``stats`` as ``callbacks_failed``, and it is still called
         with the next change. It receives the last changes even after the member has closed.
+
+        The calls follow the rules of :meth:`watch`, with two differences: views are never merged, and a
+        returned task or future is awaited to its end.
 
         Args:
             callback: A plain or an async function that takes a change.

@@ -56,6 +56,14 @@ class Cluster:
     Calls that block raise :class:`StateError` on a thread that runs an event loop, because they would block
     that loop. After a fork, every call raises it: create a Cluster in each worker process, and do not start
     one before the fork.
+
+    Threads may share a Cluster, but each needs its own iterator. ``views(timeout=5)`` raises
+    :class:`WaitTimeout` if no view arrives, and :meth:`watch` calls plain functions on a separate thread. A
+    signal handler may call :meth:`leave`.
+
+    If your threads use ``grpc.aio``, give them one long-lived event loop, and call it with
+    ``asyncio.run_coroutine_threadsafe``. While a member runs, gRPC remembers every loop that has used it, so
+    each ``asyncio.run`` leaks about 4 kB.
     """
 
     def __init__(

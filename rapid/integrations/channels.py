@@ -54,6 +54,37 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
     Named channels, which ``runworker`` reads, would have to store messages: they raise
     ``NotImplementedError``. ``ChannelFull`` is raised only for a channel of the sending process.
 
+    The layer sends each message to all workers, and reports lost messages to the group ``rapid.missed``. It
+    works with ``gunicorn --preload`` if you send nothing during import.
+
+    **Senders.** A process that only sends, through this layer or through Socket.IO's ``RapidManager``, is a
+    *sender*. It joins with its first message, and stays until it exits; both change the view. It has the
+    metadata key ``rapid.sender``, and is never a seed, a leader or an owner. It leaves immediately if it
+    inherits the last vote. A sender becomes a worker when it gets a client or a channel, runs the adapter's
+    start-up code, or calls Socket.IO's ``emit`` with a callback. A ``write_only`` manager always stays a
+    sender.
+
+    - If a worker does not answer, the call waits 2 s, and logs ``a message was not confirmed in time``. Later
+      calls do not wait for that worker until it answers again. A sender takes up to 3 s more to warn the
+      workers that its exit may lose messages.
+    - If no worker is running, the call returns immediately, and logs ``a message has reached nobody`` with
+      the directory's path. It does not create the directory. This warning and the previous one are printed
+      even if logging is not configured.
+    - If the sender cannot join, for example without a quorum, the first call raises :class:`rapid.JoinError`
+      after ``join_timeout``.
+    - If a sender exits, is killed or is suspended, the workers remove it. They call ``missed`` only if its
+      last message was not confirmed. A worker that starts meanwhile waits a few seconds for a suspended
+      sender's removal. The sender rejoins when it resumes.
+    - When the last worker exits, the senders leave. They join the next cluster with their next message.
+    - If the directory is emptied, the workers recreate their files within about 5 s. Until then, a new sender
+      finds no workers, or only those of a second cluster (see :class:`rapid.messages`).
+
+    If a process forks after joining, the child sends through a helper process, which exits with the child.
+    Such a child always waits for confirmation, and cannot serve clients.
+
+    The adapter uses your ``Cluster`` as configured, including its vote, if you pass it as an object, if it
+    has already started, or if it is its own seed.
+
     Args:
         directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
         cluster: An alternative to ``directory``: the application's member, a function that returns one, or

@@ -42,6 +42,9 @@ def lifespan(make: Callable[[], Cluster]) -> Callable[[Any], AbstractAsyncContex
     raises an exception, or if SIGTERM or SIGINT arrives during the join. At shutdown, the server exits once
     the cluster has confirmed the leave, or the leave has timed out.
 
+    Starlette takes the same lifespan. If you already have a lifespan function, write ``async with
+    lifespan(make)(app) as state:`` inside it, and yield ``state``.
+
     Args:
         make: Returns the :class:`rapid.Cluster`, which must not be started. It is called in the serving
             process, once for each start of the application.

@@ -59,6 +59,14 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
     A process without clients only sends, and never votes. Any thread, event loop or forked child may
     ``emit``, which returns when the other servers have the event, or after 2 s if one does not answer.
 
+    Such a process is a *sender*; :class:`rapid.integrations.channels.RapidChannelLayer` describes the senders
+    of both adapters.
+
+    Rooms, acknowledgements and ``write_only=True`` work as with Redis, and each message goes to all workers.
+    Clients must connect with ``transports: ["websocket"]``, because long polling needs sticky sessions, which
+    are impossible on a shared port. The manager works with ``gunicorn --preload`` if you send nothing during
+    import.
+
     Args:
         directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
         cluster: An alternative to ``directory``: the application's member, or a function that returns one. If

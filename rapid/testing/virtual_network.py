@@ -50,6 +50,25 @@ class VirtualNetwork(ConnectionFaults, Network):
 
     Wherever a method takes a member, it also takes its address, or its name in the timeline.
 
+    **What is simulated.** Computation takes no virtual time; ``python -m benchmarks.virtual_time`` measures
+    the speed-up over real time. After a crash, calls through the process's contexts fail. Connections behave
+    like those of gRPC. When a link is cut, data waits until the link is repaired or a keepalive timeout
+    closes the connection, even if its sender has crashed. A sender also waits while the receiver's
+    flow-control window is full. The seed also controls the iteration order of sets of tasks.
+
+    **Blocking calls.** Waiting for a ``threading.Event``, a queue or a concurrent future fails the test after
+    5 real seconds. The library cannot detect an endless loop, a wait for a thread lock, or the use of a
+    socket that was connected before the test.
+
+    **Clocks.** ``patch_time`` reaches clock functions that were imported by name. It does not affect
+    ``datetime.now()``, ``time.perf_counter()``, or a clock stored as a default argument. Pass such a clock
+    explicitly inside the test, as in ``TTLCache(..., timer=time.monotonic)``.
+
+    **Failures.** An unretrieved exception fails the test even if you keep a reference to its task or cancel
+    it later. The printed timeline merges identical events on several hosts, and omits views in which no
+    member changes. Flap damping extends the timeout of a wait, and a wait that needs the extension warns with
+    both times.
+
     Args:
         settings: The default settings of its members; :meth:`rapid.Settings.lan` unless given.
         seed: The random seed, which determines the addresses, identities, delays, :attr:`random` and the
@@ -188,6 +207,16 @@ class VirtualNetwork(ConnectionFaults, Network):
 
         Run the test's load in a task meanwhile. If the run fails, then or later, its report lists the
         smallest set of faults that still causes a failure.
+
+        To find that set, the library reruns the test up to 150 times, until every remaining fault is needed.
+        The test must be deterministic, and the report says if a rerun behaved differently. Two runs fail in
+        the same way if they raise the same exception type on the same line. pytest captures the log and
+        output of the shrunk run, whereas a log file also receives the first run. To skip shrinking, pass
+        ``@virtual(shrink=False)``.
+
+        ``kinds="all"`` adds the connection faults. Among these, ``"egress"`` is a firewall that also breaks
+        open connections, ``"balance"`` routes the victim's address to any member, and ``"proxy"`` is a crash
+        behind a proxy. A crash does not call ``save``, so test that function with ``kinds=["restart"]``.
 
         Args:
             seconds: How long to inject faults.

@@ -79,6 +79,47 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     order**. Nothing is stored. If a listener may have missed a message, its ``missed`` is called, after the
     sender's earlier messages and before its later ones.
 
+    A sender retransmits its messages until the listener confirms them. A connection that breaks and recovers
+    therefore loses nothing, provided that both members stay in the view and the sender's queue does not
+    overflow.
+
+    **When missed is called.** To notice a sender that is cut off, each listener polls a few other members,
+    its *neighbours*. Polls are rate-limited, so with more than 60 members ``missed`` may come later than this
+    list says.
+
+    - A queue reaches ``queue_limit``, or ``handle`` raises an exception: before the sender's next message.
+    - A member does not answer the listener's polls: within 12 s, or 21 s if that member has not entered
+      ``rapid.messages``, and then every 9 s.
+    - A sender that is not a neighbour cannot reach the listener: within 12 s of its message. It takes 15 s if
+      the sender's event loop is blocked, and 21 s if other members cannot warn the listener either.
+    - A sender that has published before takes more than 1 s to answer a listener that is entering: before the
+      sender's next message.
+    - A sender exits its context before the listener has all its messages: when the listener next polls that
+      sender.
+    - A member fails, or leaves without first exiting a context of this name, even if it never entered one:
+      when that member is removed, and again if it returns and messages are missing.
+    - A listener joins from another cluster, whose messages this cluster did not receive: when that listener
+      has joined.
+    - The listener's own member is evicted, loses the quorum, skips views or is closed: immediately.
+
+    After a member that is permanently cut off has been removed, listeners are not told about its later
+    messages.
+
+    **A second cluster.** Messages never leave their cluster. A new web worker founds a second cluster if the
+    shared directory has just been emptied, or if all other workers are suspended. When the two clusters
+    merge, listeners on both sides call ``missed``. If the new worker exits before the merge, the others never
+    learn that they missed its messages.
+
+    **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
+    Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s. A leaving
+    member also tells the listeners how many messages it has published, so that they need not call ``missed``.
+
+    **Costs.** A sender opens a connection to each listener, but keeps only one copy of a large payload in
+    memory. Unused connections close within 60 s. An idle listener keeps 8 connections open and sends 0.9
+    polls per second, whether the cluster has 30 members or 100 (``python -m benchmarks.calls.idle_messages``,
+    in virtual time). For speed, one sender's messages may share a task, so a late cancellation of that task
+    fails the message that is then running.
+
     Args:
         cluster: The member, which must have started when the context is entered.
         name: The topic, of at most 255 bytes. A member can have only one open context with each name.
