@@ -173,8 +173,8 @@ PLANTED = {
 
 
 def read_manual(old="", new=""):
-    section = (Path(__file__).parents[2] / "docs/guides/random-faults.md").read_text()
-    service, test = re.findall(r"```python\n(.*?)```", section, re.DOTALL)[:2]
+    source = (Path(__file__).parents[2] / "examples/tickets.py").read_text(encoding="utf-8")
+    service, test = re.split(r"(?=@rapid\.testing\.virtual)", source.rpartition('"""')[2])
     assert old in service
     assert len(test.splitlines()) <= 25
     exec(compile(service.replace(old, new) + test, "manual", "exec", dont_inherit=True), names := {})

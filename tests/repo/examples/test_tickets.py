@@ -1,0 +1,7 @@
+"""The ticket service passes its own test. tests/testing/test_random_faults.py runs it with more seeds."""
+
+from examples import tickets
+
+
+def test_the_ticket_service_survives_faults():
+    tickets.test_the_service_survives_faults()
