@@ -321,21 +321,21 @@ SERVERS = {
     ),
     "prices": partial(
         workers,
-        quote("workers", "def create_app") + "\napp = create_app(member, {})",
+        quote("fastapi", "def create_app") + "\napp = create_app(member, {})",
         "PUT",
         "/prices/tea?price=1",
     ),
     "socketio": partial(
         workers,
-        quote("workers", "RapidManager") + SOCKET_IO,
+        quote("fastapi", "RapidManager") + SOCKET_IO,
         "GET",
         "/socket.io/?EIO=4&transport=polling",
         count=1,
     ),
-    "channels": partial(workers, quote("workers", "CHANNEL_LAYERS") + CHANNELS, "GET", "/", count=1),
-    "flask": partial(gunicorn, quote("threads", "def post_worker_init"), directory=".cache/shop-members"),
-    "schedule": partial(gunicorn, quote("workers", "clear_sessions")),
-    "locks": partial(gunicorn, quote("workers", "blocking.locks")),
+    "channels": partial(workers, quote("fastapi", "CHANNEL_LAYERS") + CHANNELS, "GET", "/", count=1),
+    "flask": partial(gunicorn, quote("threads", "from shop import cluster"), directory=".cache/shop-members"),
+    "schedule": partial(gunicorn, quote("threads", "clear_sessions")),
+    "locks": partial(gunicorn, quote("threads", "blocking.locks")),
 }
 
 

@@ -16,8 +16,8 @@ from tests.support.waiting import WITHIN, wait_until
 
 from .debug_client import DebugClient
 
-PAGE = ROOT / "docs/guides/development.md"
-MEMBERS, CELL, LAST_CELL, DEBUGGED = (block.code for block in python(PAGE))
+PAGE = ROOT / "docs/guides/applications.md"
+MEMBERS, CELL, LAST_CELL, DEBUGGED = (block.code for block in python(PAGE)[-4:])
 IN_FLASK, IN_DJANGO = re.findall(r"`([^`]*members\.start\(\))`", PAGE.read_text())
 WARNING = "a member runs in the reloader's own process"
 

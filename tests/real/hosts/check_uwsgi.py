@@ -13,7 +13,7 @@ from tests.real.neighbours.catalogue import ENVIRONMENTS
 from tests.repo.docs.blocks import ROOT, python
 from tests.support.waiting import WITHIN, wait_until
 
-PAGE = ROOT / "docs/guides/workers.md"
+PAGE = ROOT / "docs/guides/threads.md"
 (INI,) = re.findall(r"```ini\n(.*?)```", PAGE.read_text(), re.DOTALL)
 (RECIPE,) = (block.code for block in python(PAGE) if "uwsgi" in block.code)
 SITE = """

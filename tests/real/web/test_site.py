@@ -135,7 +135,7 @@ class Site:
     def __init__(self, servers):
         self.servers, self.port, self.clients = servers, free_port(), []
         (recipe,) = (
-            one.code for one in python(ROOT / "docs/guides/workers.md") if "CHANNEL_LAYERS" in one.code
+            one.code for one in python(ROOT / "docs/guides/fastapi.md") if "CHANNEL_LAYERS" in one.code
         )
         settings = SETTINGS + recipe.replace("/run/shop", "~/members")
         for name, code in {**FILES, "shop/settings.py": settings}.items():
@@ -270,7 +270,7 @@ async def test_a_django_site_loses_no_message_unannounced(tmp_path):
 
 
 async def test_workers_that_share_a_member_with_their_locks_are_recycled_without_missed(tmp_path):
-    (recipe,) = (one.code for one in python(ROOT / "docs/guides/workers.md") if "global locks" in one.code)
+    (recipe,) = (one.code for one in python(ROOT / "docs/guides/threads.md") if "global locks" in one.code)
     with Servers(tmp_path) as servers:
         site, shop = Site(servers), tmp_path / "shop"
         (shop / "members.py").write_text(recipe.replace("/run/shop", "~/members"))

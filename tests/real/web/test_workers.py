@@ -29,7 +29,7 @@ def uvicorn(servers, port, count):
 def gunicorn(servers, port, count):
     blocks = [block.code for block in python(ROOT / "docs/guides/threads.md")]
     (shop,), (hooks,) = (
-        [code for code in blocks if mark in code] for mark in ("from flask", "def post_worker")
+        [code for code in blocks if mark in code] for mark in ("from flask", "from shop import cluster")
     )
     (servers.path / "shop.py").write_text(
         shop.replace('{"role": "shop"}', '{"pid": str(os.getpid())}') + CENSUS
@@ -84,7 +84,7 @@ class Command(BaseCommand):
 
 async def test_the_schedule_of_a_django_site_outlives_its_worker(tmp_path):
     (hooks,) = (
-        block.code for block in python(ROOT / "docs/guides/workers.md") if "clear_sessions" in block.code
+        block.code for block in python(ROOT / "docs/guides/threads.md") if "clear_sessions" in block.code
     )
     (tmp_path / "gunicorn.conf.py").write_text(
         hooks.replace('cron="0 3 * * *"', "every=1").replace("/run/shop", "~/members")

@@ -1,4 +1,4 @@
-"""The guides that begin with a part of an example show the code that the example's own tests run."""
+"""The guides that quote a part of an example show the code that the example's own tests run."""
 
 import pytest
 
@@ -6,10 +6,16 @@ from .blocks import ROOT, python
 
 
 @pytest.mark.parametrize(
-    ("guide", "example"), [("grpc", "grpc_replicas"), ("aiohttp", "cache"), ("changing-list", "scraper")]
+    ("guide", "mark", "example"),
+    [
+        ("grpc", "FollowingChannel", "grpc_replicas"),
+        ("hash-rings", "def locate", "cache"),
+        ("hash-rings", "def divide", "scraper"),
+    ],
 )
-def test_a_guide_quotes_its_example(guide, example):
+def test_a_guide_quotes_its_example(guide, mark, example):
     source = (ROOT / f"examples/{example}.py").read_text(encoding="utf-8")
-    _imports, _, code = python(ROOT / f"docs/guides/{guide}.md")[0].code.partition("\n\n\n")
+    (excerpt,) = (block.code for block in python(ROOT / f"docs/guides/{guide}.md") if mark in block.code)
+    _imports, _, code = excerpt.partition("\n\n\n")
     assert code
     assert [part for part in code.split("\n\n") if part.strip() not in source] == []

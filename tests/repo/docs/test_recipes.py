@@ -27,7 +27,7 @@ LOCAL = rapid.Settings.local()
 PROGRAMS = {
     "web": "CurrentRing",
     "shop": "from flask",
-    "hooks": "def post_worker",
+    "hooks": "from shop import cluster",
     "tasks": "from celery",
     "drain": "draining",
 }

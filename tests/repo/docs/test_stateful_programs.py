@@ -15,6 +15,8 @@ from aiohttp import web
 from yarl import URL
 
 import rapid
+from examples import cache as cache_example
+from examples import tickets
 from rapid.testing import VirtualNetwork
 
 from .databases import Database, load_recipe, open_sqlite
@@ -156,7 +158,7 @@ class Scraper(Program):
                 scraped.remove(target)
 
         scraped = self.local[cluster.endpoint] = set()
-        await defined_by("changing-list.md", "def divide")["divide"](cluster, lambda: self.targets, scrape)
+        await defined_by("hash-rings.md", "def divide")["divide"](cluster, lambda: self.targets, scrape)
 
     async def start(self):
         self.targets = [f"host-{number}" for number in range(30)]
@@ -178,7 +180,7 @@ class Cache(Program):
     KEYS = tuple(f"key{number}" for number in range(30))
 
     async def run(self, cluster):
-        cache = self.local[cluster.endpoint] = defined_by("aiohttp.md", "class Cache")["Cache"](cluster)
+        cache = self.local[cluster.endpoint] = cache_example.Cache(cluster)
         rebalancing = asyncio.create_task(cache.rebalance(self))
         await cluster.update(metadata={**cluster.me.metadata, "role": "cache"})
         try:
@@ -224,7 +226,7 @@ class Cache(Program):
 
 class Counters(Program):
     async def run(self, cluster):
-        guide = defined_by("shard-state.md", "async def save")
+        guide = defined_by("leaders-and-shards.md", "async def save")
         functions = {"handle": guide["add"], "save": guide["save"], "restore": guide["restore"]}
         async with rapid.shards(cluster, 8, **functions) as self.local[cluster.endpoint]:
             await asyncio.Future()
@@ -270,9 +272,8 @@ class Tenants(Counters):
 
 class Tickets(Tenants):
     async def start(self):
-        guide = defined_by("random-faults.md", "def create_app")
-        database = self.network.remote(guide["Database"]())
-        await self.serve(lambda member: guide["create_app"](member, database, {}))
+        database = self.network.remote(tickets.Database())
+        await self.serve(lambda member: tickets.create_app(member, database, {}))
         self.sold = []
 
     async def use(self):
@@ -315,7 +316,7 @@ class Orders(Program):
                 raise
             self.local[asyncio.current_task()] = self.network.now
 
-        guide = defined_by("stopping-work.md", "drain=finish")
+        guide = defined_by("fencing.md", "drain=finish")
         guide["asyncio"] = SimpleNamespace(Lock=asyncio.Lock, Event=asyncio.Event, sleep=handle_order)
         await guide["serve"](cluster)
 

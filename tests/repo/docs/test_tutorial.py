@@ -62,7 +62,7 @@ async def _open(stack: AsyncExitStack, here: Path, command: str) -> Terminal:
 
 async def test_the_tutorials_program_prints_the_views_that_the_page_shows(tmp_path: Path) -> None:
     bench = PageRunner(PAGE, tmp_path)
-    (program,) = python(PAGE)
+    program = python(PAGE)[0]
     (tmp_path / "watch.py").write_text(program.code)
     # views are printed sorted, so these have to sort as the page's do
     text = PAGE.read_text(encoding="utf-8")
@@ -102,8 +102,26 @@ async def test_the_tutorials_program_prints_the_views_that_the_page_shows(tmp_pa
 
 
 def test_the_tutorials_program_has_ten_lines() -> None:
-    (program,) = python(PAGE)
+    program = python(PAGE)[0]
     lines = [line for line in program.code.splitlines() if line.strip()]
     assert len(lines) == 10
     assert "ten lines" in PAGE.read_text(encoding="utf-8")
     assert not [block for block in blocks(PAGE) if block.language == ""]
+
+
+async def test_the_workers_compress_a_file_also_after_one_has_stopped(tmp_path: Path) -> None:
+    (tmp_path / "worker.py").write_text(python(PAGE)[1].code)
+    (inbox := tmp_path / "inbox").mkdir()
+    async with asyncio.timeout(50), AsyncExitStack() as stack:
+        first = await _open(stack, tmp_path, "python worker.py")
+        for shard in range(6):
+            await first.until(f"took shard {shard}")
+        second = await _open(stack, tmp_path, "python worker.py")
+        assert second.process.stdout is not None
+        assert (await second.process.stdout.readline()).startswith(b"took shard")
+        first.process.send_signal(signal.SIGINT)
+        assert await first.process.wait() == 0
+        (tmp_path / "a.log").write_text("hello")
+        (tmp_path / "a.log").rename(inbox / "a.log")
+        await second.until("compressed a.log")
+    assert [path.name for path in inbox.iterdir()] == ["a.log.gz"]
