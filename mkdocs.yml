@@ -12,7 +12,7 @@ theme:
   name: material
   # nothing is fetched from elsewhere, neither when the pages are built nor when they are read
   font: false
-  features: [navigation.sections, toc.follow, content.code.copy]
+  features: [navigation.tabs, navigation.sections, toc.follow, content.code.copy]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -44,53 +44,43 @@ markdown_extensions:
 hooks: [docs/generate/site.py]
 
 nav:
-  - Home: index.md
-  - tutorial.md
-  - concepts.md
-  - limits.md
-  - Embed a member:
-      - guides/membership.md
-      - guides/applications.md
-      - guides/grpc.md
-      - guides/fastapi.md
-      - guides/aiohttp.md
-      - guides/threads.md
-      - guides/workers.md
-      - guides/development.md
-      - guides/testing.md
-      - guides/random-faults.md
-  - Divide work:
-      - guides/hash-rings.md
-      - guides/changing-list.md
-      - guides/leaders-and-shards.md
-      - guides/shard-state.md
-      - guides/stopping-work.md
-      - guides/fencing.md
-      - guides/run-once.md
-      - guides/run-command.md
-      - guides/locks.md
-      - guides/messages.md
-      - guides/placement.md
-      - guides/placement-policies.md
-      - guides/torchrun.md
-  - Run:
+  - Start:
+      - Home: index.md
+      - tutorial.md
+      - concepts.md
+      - limits.md
+      - internals/performance.md
+      - internals/benchmarking.md
+  - Guides:
+      - Embed a member:
+          - guides/membership.md
+          - guides/applications.md
+          - guides/fastapi.md
+          - guides/threads.md
+          - guides/grpc.md
+          - guides/messages.md
+          - guides/testing.md
+      - Divide work:
+          - guides/hash-rings.md
+          - guides/leaders-and-shards.md
+          - guides/fencing.md
+          - guides/run-once.md
+          - guides/locks.md
+          - guides/placement.md
+          - guides/torchrun.md
+  - Operations:
       - operations/operating.md
-      - operations/deploy.md
-      - operations/containers.md
-      - operations/witness.md
       - operations/discovery.md
-      - operations/recovery.md
-      - operations/monitoring.md
-      - operations/timing.md
-      - operations/busy.md
-      - operations/status.md
-      - operations/health.md
+      - operations/containers.md
       - operations/tls.md
+      - operations/timing.md
+      - operations/health.md
+      - operations/monitoring.md
       - operations/agent.md
+      - operations/status.md
       - upgrading.md
-      - upgrading-older.md
+      - CHANGELOG.md
   - Reference:
-      - glossary.md
       - Python API:
           - Index: reference/api.md
           - rapid: reference/api/rapid.md
@@ -112,18 +102,16 @@ nav:
           - rapid.integrations.socketio: reference/api/rapid.integrations.socketio.md
       - Command line: reference/cli.md
       - Metrics and log events: reference/telemetry.md
-      - internals/member-details.md
-      - internals/work-details.md
-      - internals/operations-details.md
-  - How it works:
+      - reference/formats.md
+      - reference/compatibility.md
+      - reference/placement.md
+      - reference/torchrun.md
+      - glossary.md
+  - For maintainers:
       - internals/design.md
       - internals/ownership.md
       - internals/lock-proof.md
       - internals/verification.md
       - internals/assumptions.md
-      - internals/performance.md
-      - internals/benchmarking.md
-  - Project:
       - CONTRIBUTING.md
       - SECURITY.md
-      - CHANGELOG.md
