@@ -241,6 +241,8 @@ class Reader:
         self._first = first
         self._waiting: deque[tuple[int, float, Change]] = deque()
         self._clock = environment().clock
+        self._freed_at = -inf
+        """When the feed last stopped holding changes back. That wait is not the reader's delay."""
         self.delay: float = 0.0
         """The seconds that the last change had waited when it was taken."""
         self._wakers: dict[Callable[[], object], None] = {}
@@ -282,9 +284,11 @@ class Reader:
             return None
         number, arrival, change = self._waiting[0]
         if not self._first and number > feed.released:
+            self._freed_at = inf
             return None
         self._waiting.popleft()
-        self.taken, self.delay = number, self._clock() - arrival
+        self._freed_at = min(self._freed_at, now := self._clock())
+        self.taken, self.delay = number, now - max(arrival, self._freed_at)
         return change
 
     @property

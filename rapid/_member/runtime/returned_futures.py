@@ -42,7 +42,8 @@ class ReturnedFutures:
     up: the futures of earlier views settle within one grace, and ``Lag.catch_up`` merges late views.
 
     Programs also rely on short futures of different members running one at a time. So a call waits for any
-    future until the waits total ``FUTURE_GRACE``, unless a future is overdue or a removal is waiting.
+    future until the waits total ``FUTURE_GRACE``, unless its callback has an overdue future or a removal is
+    waiting.
     """
 
     def __init__(self, feed: Feed) -> None:
@@ -55,7 +56,8 @@ class ReturnedFutures:
         """The value of ``_waited`` at which the pending callbacks wait no longer."""
         self._previous: dict[Endpoint | None, asyncio.Future[None]] = {}
         """For each member with an unsettled future, a future for its settling. None is ``batch``."""
-        self._overdue: set[asyncio.Future[Any]] = set()
+        self._overdue: dict[asyncio.Future[Any], object] = {}
+        """The futures that have outlasted their grace, each with the callback that returned it."""
         self._has_warned = False
 
     def on_change(self, view: View | None, delay: float, *, had_caught_up: bool) -> None:
@@ -77,7 +79,7 @@ class ReturnedFutures:
         if future in self._overdue:
             return
         settled = self._follow(call, future)
-        if self._overdue or self._waited >= FUTURE_GRACE:
+        if call[0] in self._overdue.values() or self._waited >= FUTURE_GRACE:
             return
         removals = [create_held_task(self._wait_for_removal(due))] if due else []
         try:
@@ -111,8 +113,8 @@ class ReturnedFutures:
                 self._has_warned = True
                 remedy = "later calls go on; await the future in an async function, or do not return it"
                 report_slow_call(callback, FUTURE_GRACE, remedy)
-            self._overdue.add(future)
-            future.add_done_callback(self._overdue.discard)
+            self._overdue[future] = callback
+            future.add_done_callback(lambda done: self._overdue.pop(done, None))
 
         timer = loop.call_later(FUTURE_GRACE, settle)
         future.add_done_callback(settle)

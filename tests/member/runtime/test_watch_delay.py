@@ -133,6 +133,49 @@ async def test_merged_views_match_the_view_after_an_eviction(network):
     assert not watcher.stats["callbacks_failed"]
 
 
+@virtual
+async def test_views_that_wait_for_a_cancelled_job_are_not_merged(network):
+    members, sizes = await network.start(3, metadata={"role": "worker"}), []
+    (leader,) = (member for member in members if member.me == member.view.leader())
+
+    async def job(token):
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(4)
+
+    async with rapid.singleton(leader, job, role="worker"):
+        await asyncio.sleep(2)
+        leader.watch(batch=lambda change: sizes.append(change.view.size))
+        await leader.update(metadata={"role": "spare"})
+        await (await network.add()).leave()
+        await asyncio.sleep(20)
+    assert sizes[-2:] == [4, 3]
+
+
+@virtual
+async def test_a_lasting_future_does_not_end_the_order_of_other_callbacks(network):
+    (watcher, *others), calls, loop = await network.start(5), [], asyncio.get_running_loop()
+    lasting = {}
+
+    def removed(member):
+        lasting.pop(member).set_result(None)
+        calls.append("begun")
+        loop.call_later(0.5, (written := loop.create_future()).set_result, None)
+        written.add_done_callback(lambda _: calls.append("written"))
+        return written
+
+    watcher.watch(
+        joined=lambda member: lasting.setdefault(member, loop.create_future()),
+        removed=removed,
+        batch=lambda _: calls.append("batch"),
+    )
+    await asyncio.sleep(30)
+    await asyncio.gather(*map(network.crash, others[2:]))
+    await asyncio.sleep(30)
+    assert calls == ["batch", "begun", "written", "begun", "written", "batch"]
+
+
 def test_a_watcher_on_a_thread_that_falls_behind_skips_views(monkeypatch):
     versions, release = [], threading.Event()
     monkeypatch.setattr("rapid._member.runtime.slow_subscribers.MERGE_AFTER", 0)
