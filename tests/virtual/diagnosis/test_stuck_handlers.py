@@ -97,3 +97,16 @@ def test_slow_calls_below_the_limits_and_a_burst_of_quick_ones_are_no_problem():
         assert (orders.list_warnings(), orders.member.status.reason) == ([], None)
 
     VirtualNetwork().run(main)
+
+
+def test_one_long_call_is_not_blamed_for_bursts_of_quick_ones():
+    async def main(network):
+        orders = await Orders().start(network)
+        orders.call(STUCK)
+        for _ in range(3):
+            await asyncio.sleep(5)
+            assert None in await asyncio.gather(*(orders.call(HEALTHY, b" " * 30_000) for _ in range(60)))
+        await asyncio.sleep(2)
+        assert (orders.list_warnings(), orders.member.status.reason) == ([], None)
+
+    VirtualNetwork().run(main)

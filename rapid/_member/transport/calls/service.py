@@ -103,7 +103,8 @@ class Service:
         self.stopped = False
         self.describe: Callable[[Payload], str] = lambda payload: repr(name)
         """Names the addressee of a request, for people. It runs on the library's thread."""
-        self._refused_at = -inf
+        self._refusal = -inf, 0
+        """When a call was last refused, and how many calls were in its way."""
         self._handler = handler
         self._library = library
         self._dropped = dropped
@@ -124,7 +125,7 @@ class Service:
         """Count a request of this many bytes, unless that exceeds a limit. Thread-safe."""
         with self._lock:
             if not (fits := self.budget.acquire(size)):
-                self._refused_at = self._now()
+                self._refusal = self._now(), self.budget.calls
             return fits
 
     def find_stuck(self, caller_limit: int) -> str | None:
@@ -133,12 +134,15 @@ class Service:
         A caller that waits for ``caller_limit`` calls refuses further ones itself.
         """
         running, now = self._tasks.copy().values(), self._now()
-        if (oldest := next(iter(running), None)) is None or now < oldest.arrived_at + STUCK_AFTER:
+        if not (old := [one for one in running if now >= one.arrived_at + STUCK_AFTER]):
             return None
-        is_full = now < self._refused_at + REFUSAL_KEPT or len(running) >= self.budget.calls_limit
-        if not is_full and max(Counter(one.sender for one in running).values()) < caller_limit:
+        refused_at, in_the_way = self._refusal
+        if now >= refused_at + REFUSAL_KEPT:
+            is_limited = max(Counter(one.sender for one in running).values()) >= caller_limit
+            in_the_way = len(running) if is_limited or len(running) >= self.budget.calls_limit else 0
+        if not 0 < in_the_way <= 2 * len(old):  # one long call is not to blame for a burst of short ones
             return None
-        to, age = self.describe(oldest.payload), now - oldest.arrived_at
+        to, age = self.describe(old[0].payload), now - old[0].arrived_at
         return f"{len(running)} calls keep further ones out, and the oldest, to {to}, has run for {age:.0f} s"
 
     def dispatch(self, sender: Endpoint, payload: Payload, max_wait: float, reply: Reply) -> None:
@@ -183,7 +187,7 @@ class Service:
                 return
             request = waiting.popleft()
             if is_late:
-                self._refused_at = self._refused_at if has_room else now
+                self._refusal = self._refusal if has_room else (now, len(self._tasks))
                 self._refuse_late(
                     request, b"a busy event loop" if has_room else b"earlier responses to be sent"
                 )
