@@ -163,6 +163,7 @@ def test_a_partition_with_a_bridge_lets_the_bridge_through(overlaps: bool) -> No
 
 def test_a_member_that_cannot_connect_fails_to_send_and_still_replies() -> None:
     world = cluster(4)
+    world.run(2.0)  # a subject that has never answered is not blamed for a lack of sockets
     world.link("m0:7400", "m1:7400", Link(connects=False))
     world.run(10.0)
     assert world.counts["connections_not_opened"] > 0
