@@ -23,6 +23,9 @@ QUIET_SHARE = 0.25
 """The wait for the next joiner grows by this share of the longest verification so far."""
 LONGEST_VERIFICATION = 8
 """The most that a verification counts for, in ``join_attempt_timeout``."""
+VERIFICATION_PER_LAG = 100
+"""It also counts for at most this multiple of the lag. Without lag, a slow network or a stalled joiner
+has delayed it, and waiting longer would only hold up the others."""
 
 
 class Intake:
@@ -67,7 +70,7 @@ class Intake:
             self._joiners[joiner.endpoint] = joiner
             took = now - self._expected.pop(joiner.endpoint, now)
             limit = LONGEST_VERIFICATION * self._settings.join_attempt_timeout
-            self._slowest = max(self._slowest, min(took, limit))
+            self._slowest = max(self._slowest, min(took, limit, VERIFICATION_PER_LAG * self._delays.lag(now)))
             self._reschedule(now)
 
     def discard(self, joiner: Endpoint) -> bool:

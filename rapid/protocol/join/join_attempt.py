@@ -84,7 +84,8 @@ class JoinAttempt:
         self.founding = Founding(context, self._contacts, election, is_eligible=founds and member.votes)
         self._timeouts = Timeouts(settings)
         self.waits_since = now
-        """When the wait for a crowd began: at the last prompt answer or refusal that showed none."""
+        """When the wait for a crowd began, as opposed to the wait for a seed or for its cluster."""
+        self._awaits_cluster = False
         self.contact: Endpoint | None = None
         """The peer whose reply this process follows; None before that, and after it has given up."""
         self._target: Target | None = None
@@ -268,6 +269,7 @@ class JoinAttempt:
         self._timeouts.on_heard(reply.crowd)
         self._timeouts.renew_patience(is_busy=bool(reply.crowd or (reply.attempt and asked is None)))
         self._restart_wait(now)
+        self._awaits_cluster = asked is not None and reply.cluster_id is None
         if reply.status is JoinStatus.WAITING and not self._is_follower:
             # seeds would confirm each other's belief in a cluster that has ended
             reply = replace(reply, status=JoinStatus.NOT_A_MEMBER, cluster_id=None, crowd=0)
@@ -330,7 +332,7 @@ class JoinAttempt:
         return self._is_first_join and not self._contacts.is_seed and not self.founding.is_electing
 
     def _restart_wait(self, now: float) -> None:
-        if not self._timeouts.is_busy:
+        if self._awaits_cluster or not self._timeouts.is_busy:
             self.waits_since = now
 
     def _extend_deadline(self, now: float) -> None:

@@ -149,7 +149,7 @@ def test_the_collector_admits_its_wards_and_those_of_other_members_together():
     process.run()
     [(members, at)] = process.admitted
     assert members == [joiner(0), joiner(50), joiner(51)]
-    assert at == pytest.approx(1.48, abs=0.01), "it waits longer while others have asked"
+    assert at == pytest.approx(1.4, abs=0.01), "it waits longer while others have asked"
 
 
 def test_a_lone_member_holds_a_joiner_that_it_has_probed_itself():
@@ -200,7 +200,7 @@ def test_the_collector_waits_for_announced_joiners_and_admits_only_verified_ones
     process = Process(LAST)
     process.tell(LAST, 50)
     process.tell(LAST, 51, 52, verified=False)
-    process.run(1.4)
+    process.run(1.35)
     process.tell(LAST, 51, now=1.35)
     process.run()
     assert [joiners for joiners, _ in process.admitted] == [[joiner(50), joiner(51)]]
@@ -230,7 +230,7 @@ def test_wards_are_taken_over_only_after_a_quiet_time():
     process.tell(joiner(FANOUT), 0, now=1.15)
     process.run(1.35)
     assert process.stats["wards_taken_over"] == 0
-    process.run(1.41)
+    process.run(1.36)
     assert process.stats["wards_taken_over"] == FANOUT - 1
 
 

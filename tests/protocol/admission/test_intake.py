@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from math import inf
+from types import SimpleNamespace
 
 import pytest
 
@@ -39,7 +40,7 @@ def test_the_hold_is_short_for_one_joiner_and_long_while_another_is_expected():
     intake.add(joiner(2), 1.1)
     intake.add(joiner(2), 1.12)
     intake.expect(joiner(1).endpoint, 1.12)
-    assert intake.due == pytest.approx(1.1 + (0.1002 + 0.09 / 4) / 2), "repetitions change nothing"
+    assert intake.due == pytest.approx(1.1 + 0.1002 / 2), "repetitions change nothing"
     assert intake.take() == [joiner(1), joiner(2)]
     assert (intake.take(), intake.due) == ([], inf)
 
@@ -50,17 +51,17 @@ def test_a_large_crowd_and_lag_lengthen_the_quiet_time():
     assert new_intake(lag).quiet_time(2000, 0.5) == pytest.approx(0.3 + 0.5)
 
 
-@pytest.mark.parametrize(("took", "counts"), [(2.0, 2.0), (100.0, 8.0)])
-def test_a_slow_verification_lengthens_the_waits_of_its_batch_only(took, counts):
-    intake = new_intake()
+@pytest.mark.parametrize(("took", "lag", "counts"), [(2.0, 0.2, 2.0), (100.0, 0.2, 8.0), (2.0, 0.01, 1.0), (2.0, 0.0, 0.0)])
+def test_a_slow_verification_lengthens_the_waits_of_a_lagging_seed_for_one_batch(took, lag, counts):
+    intake = new_intake(SimpleNamespace(lag=lambda now: lag))
     intake.expect(joiner(1).endpoint, -took)
     intake.add(joiner(1), 0.0)
     assert intake.due == 0.02, "a lone joiner does not wait for it"
     intake.expect(joiner(2).endpoint, 0.0)
-    assert intake.due == pytest.approx(3 * (0.1002 + counts / 4))
+    assert intake.due == pytest.approx(3 * (0.1002 + lag + counts / 4))
     assert stream(intake, 0.25) > 3 * counts
     intake.take()
-    assert stream(intake, 0.25) < 2
+    assert stream(intake, 0.25) < 2.5
 
 
 def test_a_slow_stream_enters_in_parts():

@@ -60,7 +60,7 @@ def test_the_crowd_enters_in_one_view_in_a_time_proportional_to_the_work(slownes
 
 
 def test_a_seed_that_ignores_how_long_it_verifies_admits_only_a_part():
-    with patch.object(intake, "LONGEST_VERIFICATION", 0):
+    with patch.object(intake, "VERIFICATION_PER_LAG", 0):
         world = start_crowd(4)
         world.run(25.0)
     assert 1 < list_sizes(world)[1] < SIZE
@@ -95,3 +95,31 @@ def test_a_crash_is_noticed_after_a_crowd_that_has_long_waited_for_a_silent_seed
     world.expect_agreement(30.0)
     world.crash(members[7], silent=True)
     assert world.expect_agreement(60.0) < 21 + 9 + 10
+
+
+def test_the_wait_for_a_late_first_seed_does_not_delay_the_first_probes():
+    world = World(1, trace_limit=0)
+    members = world.add_members(40, seeds=["m0:7400", "m1:7400"])
+    world.start(members[0])
+    world.crash(members[0], silent=True)
+    world.start(members[1:], over=0.5)
+    world.run(25.0)
+    world.start(members[0])
+    world.expect_agreement(30.0)
+    probing = set()
+    world.watch(lambda sender, message: isinstance(message, Probe) and probing.add(sender))
+    world.run(3.0)
+    assert probing == set(members)
+
+
+def test_one_stalled_joiner_does_not_hold_up_a_stream_on_idle_machines():
+    world = World(1, trace_limit=0)
+    world.start(world.add_members(3))
+    world.expect_agreement(10.0)
+    world.start(crowd := world.add_members(30, votes=False))
+    world.run(0.0015)
+    world.pause(crowd[0], 2.0)
+    for _ in range(25):
+        world.run(0.2)
+        world.start(world.add_members(1, votes=False))
+    assert set(crowd) <= set(world.newest.endpoints)
