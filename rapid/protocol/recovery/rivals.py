@@ -203,13 +203,17 @@ class Rivals:
         return by_options or peer in context.seeds or context.lineage.succeeds(cluster_id) is not None
 
     def _misses_seed(self, record: _Record) -> bool:
-        """Return whether a seed at which that cluster has answered is still listed, and not in this one."""
+        """Return whether a seed at which that cluster has answered is still listed, and not in this one.
+
+        An unlisted seed counts until a listed one is in this cluster, where the other would find it again.
+        """
         context, view = self._context, self._context.configuration
         own = () if view is None or context.quorum_lost else view
+        has_seed = any(seed in own for seed in context.seeds)
         record.seeds = {
             seed: peer
             for seed, peer in record.seeds.items()
-            if (seed in context.seeds or not context.seeds) and seed not in own and peer not in own
+            if (seed in context.seeds or not has_seed) and seed not in own and peer not in own
         }
         return bool(record.seeds)
 

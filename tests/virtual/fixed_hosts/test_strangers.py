@@ -114,3 +114,24 @@ def test_a_seed_that_answers_from_another_address_relates_two_clusters_too(sizes
         await network.until(lambda: own.works() and other.works(), timeout=20)
 
     VirtualNetwork(seed=1).run(main)
+
+
+def test_two_clusters_of_one_service_keep_one_owner_while_their_seed_moves_to_another_address():
+    async def main(network):
+        service = Service(network, 8, seeds=1)
+        await asyncio.sleep(20)
+        stops = [await network.stop(address) for address in service.addresses[:5]]
+        with network.partition(service.addresses[:5]):
+            for stop in stops:
+                stop.end()
+            await asyncio.sleep(30)
+        await asyncio.sleep(25)
+        assert service.works()
+        assert len({cluster.view.cluster_id for cluster in service.clusters.values()}) == 2
+        await network.stop(service.addresses[0])
+        service.seeds[:] = [network.address()]
+        for _ in range(45):
+            await asyncio.sleep(1)
+            assert len(service.running) == len(set(service.running))
+
+    VirtualNetwork(seed=3).run(main)
