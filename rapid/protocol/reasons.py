@@ -31,6 +31,7 @@ class Cause(Enum):
     SLOW_DISK = auto()
     BUSY = auto()  # a peer's process runs, but its library does not answer
     TLS = auto()
+    OTHER_NAME = auto()  # a seed has another cluster name
 
 
 class Reason(str):

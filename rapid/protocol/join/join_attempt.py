@@ -303,7 +303,7 @@ class JoinAttempt:
         )
         if waits and self._context.witness is not None:
             detail += "; it founds no cluster while the witness lists a running replica with another name"
-        return self._on_refusal(reply.sender, detail, asked, now, final=not waits)
+        return self._on_refusal(reply.sender, Reason(detail, Cause.OTHER_NAME), asked, now, final=not waits)
 
     def on_admitted(self, admitted: Admitted, now: float) -> None:
         """Handle the admission. The snapshot comes from another observer, or has to be requested."""
@@ -396,11 +396,11 @@ class JoinAttempt:
     ) -> Outcome | None:
         """Handle a final refusal. When all seeds refuse this process, the attempt has failed."""
         seeds = self._contacts.seeds
-        self._refusal = f"{sender} refused: {detail}"
+        self._refusal = Reason(f"{sender} refused: {detail}", detail)
         if asked is not None:
             self._asking.refusals.add(asked.seed)
             if final and seeds and self._asking.refusals.issuperset(seeds):
-                return self._end(GaveUp(self._refusal))
+                return self._end(GaveUp(str(self._refusal)))
         self._ask_next_now(now)
         return None
 

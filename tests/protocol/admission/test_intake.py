@@ -51,7 +51,9 @@ def test_a_large_crowd_and_lag_lengthen_the_quiet_time():
     assert new_intake(lag).quiet_time(2000, 0.5) == pytest.approx(0.3 + 0.5)
 
 
-@pytest.mark.parametrize(("took", "lag", "counts"), [(2.0, 0.2, 2.0), (100.0, 0.2, 8.0), (2.0, 0.01, 1.0), (2.0, 0.0, 0.0)])
+@pytest.mark.parametrize(
+    ("took", "lag", "counts"), [(2.0, 0.2, 2.0), (100.0, 0.2, 8.0), (2.0, 0.01, 1.0), (2.0, 0.0, 0.0)]
+)
 def test_a_slow_verification_lengthens_the_waits_of_a_lagging_seed_for_one_batch(took, lag, counts):
     intake = new_intake(SimpleNamespace(lag=lambda now: lag))
     intake.expect(joiner(1).endpoint, -took)

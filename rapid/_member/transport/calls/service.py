@@ -143,7 +143,7 @@ class Service:
         if not 0 < in_the_way <= 2 * len(old):  # one long call is not to blame for a burst of short ones
             return None
         to, age = self.describe(old[0].payload), now - old[0].arrived_at
-        return f"{len(running)} calls keep further ones out, and the oldest, to {to}, has run for {age:.0f} s"
+        return f"{len(running)} calls may keep others out, and the oldest, to {to}, has run for {age:.0f} s"
 
     def dispatch(self, sender: Endpoint, payload: Payload, max_wait: float, reply: Reply) -> None:
         """Run the handler for an admitted request, and call ``reply`` once with the outcome. Thread-safe.

@@ -197,6 +197,8 @@ def find_outsiders(facts: Facts) -> Iterator[Finding]:
             remedy = "Start it again."
         elif has_cause(reports[0], Cause.FIREWALL) and seeds and all(map(facts.runs, seeds)):
             remedy = "Its seeds run, but it gets no answer. Open their ports in the firewall."
+        elif has_cause(reports[0], Cause.OTHER_NAME):  # as its own seed it would found a second cluster
+            remedy = "Correct its cluster name or its seeds. To rename a cluster, first stop all its members."
         elif name not in services:
             remedy += _advise_without_cluster([it for it in facts.reports if it["cluster_name"] == name])
         elif name not in working:
