@@ -3,8 +3,8 @@
 Each first probe opens a connection, which costs as much as six answered probes. Where members share machines,
 N x K connections at once delay the view for those that lack it, and the next failure's reports. So a member
 waits for the view to spread. How long that takes depends on the machines, so each member measures it: a view
-spreads through a crowd in about half the time that the crowd took to gather. After a long gathering, a member
-then connects to one subject at a time, at the pace of the answers.
+spreads through a crowd in up to three quarters of the time that the crowd took to gather. After a long
+gathering, a member then connects to one subject at a time, at the pace of the answers.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from rapid.detection.edge import Edge
 
 BULK_JOIN = 30
 """The number of new members in one view above which the first probes wait."""
-SPREAD = 0.5
+SPREAD = 0.75
 """The wait of the first probes, as a share of the time that the crowd took to gather."""
 LONGEST_DELAY = 20
 """The limit of that wait, in intervals."""

@@ -412,7 +412,7 @@ def test_new_subjects_are_probed_later_after_a_bulk_join(crowd: int, intervals: 
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, bench.settings.k)
     other = bench.edge(bench.other).at
-    bench.monitor.on_joined(2 * bench.settings.probe_interval, 100)
+    bench.monitor.on_joined(bench.settings.probe_interval / 0.75, 100)
     bench.monitor.configure(renewed, at(0), bench.now, crowd)
     interval = bench.settings.probe_interval
     waits = bench.edge(bench.one).at - bench.now
@@ -436,7 +436,7 @@ def test_a_slow_join_into_a_small_cluster_does_not_count_for_each_later_joiner()
     bench.monitor.stop()
     bench.monitor.on_joined(1.0, 2)
     bench.monitor.configure(bench.configuration, at(0), 0.0, 60)
-    assert 1 < bench.monitor.due <= 2
+    assert 1.5 < bench.monitor.due <= 2.5
 
 
 def test_a_failure_detector_is_given_each_outcome_with_its_time() -> None:

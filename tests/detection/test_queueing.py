@@ -81,7 +81,7 @@ def test_members_open_their_connections_in_the_order_in_which_the_view_reached_t
         bench.monitor.on_joined(waited, 1000)
         bench.monitor.configure(bench.configuration, at(0), waited, 1000)
         times.append(bench.monitor.due)
-    assert times == pytest.approx([15.5, 18.5, 21.5], abs=0.5)
+    assert times == pytest.approx([18, 21.5, 25], abs=0.5)
 
 
 @pytest.mark.parametrize(("rtt", "copies"), [(0.001, 2), (0.8, 1)])

@@ -14,7 +14,7 @@ from tests.virtual.availability import tree
 from tests.virtual.availability.membership import form
 
 
-def start(gathering=8.0, rtt=0.001, **options):
+def start(gathering=5.5, rtt=0.001, **options):
     """Return a member whose crowd of 100 took so many seconds to gather."""
     bench = Bench(size=100, **options)
     bench.monitor.stop()
@@ -36,8 +36,8 @@ def test_the_answers_set_the_pace_down_to_one_connection_per_interval(gathering,
     assert set(list_gaps(start(gathering, rtt))) == {gap}
 
 
-@pytest.mark.parametrize(("gathering", "wait"), [(0.2, 0.1), (6, 3), (30, 15), (3600, 20)])
-def test_first_probes_wait_for_half_the_gathering_and_20_intervals_at_most(gathering, wait):
+@pytest.mark.parametrize(("gathering", "wait"), [(0.2, 0.15), (4, 3), (20, 15), (3600, 20)])
+def test_first_probes_wait_for_most_of_the_gathering_and_20_intervals_at_most(gathering, wait):
     assert wait < start(gathering).monitor.due <= wait + 1
 
 
