@@ -173,7 +173,7 @@ def _tabulate_sizes(title: str, results: Results) -> Table:
     runs = results.where(experiment="bootstrap")
     systems = split(runs, "{system}")
     table = Table(title, ["members", *systems])
-    for nodes in runs.distinct("nodes"):
+    for nodes in sorted(runs.distinct("nodes")):
         cells = (each.where(nodes=nodes).figure("bootstrap_seconds") for each in systems.values())
         table.rows.append([f"{nodes:,}", *cells])
     return table
