@@ -46,7 +46,7 @@ class Intake:
         self._expected: dict[Endpoint, float] = {}
         """When each unverified joiner has asked."""
         self._slowest = 0.0
-        """The seconds of this batch's longest verification."""
+        """The seconds of this batch's longest verification. It fades while the seed keeps up."""
         self._began = inf
         self._interruptions = 0
         self.due = inf
@@ -68,7 +68,10 @@ class Intake:
         if self._joiners.get(joiner.endpoint) != joiner:
             self._began = min(self._began, now)
             self._joiners[joiner.endpoint] = joiner
-            took = now - self._expected.pop(joiner.endpoint, now)
+            asked_at = self._expected.pop(joiner.endpoint, None)
+            took = 0.0 if asked_at is None else now - asked_at
+            if asked_at is not None and took < self._settings.batch_idle_window and not self._expected:
+                self._slowest /= 2  # the seed has caught up; a stream of joiners must not hold the batch
             limit = LONGEST_VERIFICATION * self._settings.join_attempt_timeout
             self._slowest = max(self._slowest, min(took, limit, VERIFICATION_PER_LAG * self._delays.lag(now)))
             self._reschedule(now)

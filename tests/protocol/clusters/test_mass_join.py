@@ -123,3 +123,19 @@ def test_one_stalled_joiner_does_not_hold_up_a_stream_on_idle_machines():
         world.run(0.2)
         world.start(world.add_members(1, votes=False))
     assert set(crowd) <= set(world.newest.endpoints)
+
+
+def test_one_stall_of_the_seed_does_not_hold_up_a_stream_on_idle_machines():
+    world = World(1, trace_limit=0)
+    (seed,) = world.add_members(1)
+    world.add_members(2, votes=False)
+    world.start()
+    world.expect_agreement(10.0)
+    world.run(5.0)
+    world.start(crowd := world.add_members(20, votes=False))
+    world.run(0.0009)
+    world.pause(seed, 3.0)
+    for _ in range(20):
+        world.run(0.33)
+        world.start(world.add_members(1, votes=False))
+    assert set(crowd) <= set(world.newest.endpoints)
