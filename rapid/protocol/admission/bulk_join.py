@@ -217,10 +217,10 @@ class BulkJoin:
             self._backlog.append(partial(self._answer_entry, entry) for entry in sponsor.cohort)
         if joined and self.crowd.size and sponsor is None:
             self._backlog.append(self._replay(self._answer))
-        if cut is None:
+        if cut is None and sponsor is None:
             self.crowd.clear()
-        else:
-            self.crowd.remove_admitted(cut, now)
+        else:  # a seed that has just joined keeps the part of its crowd that is still outside
+            self.crowd.remove_admitted(epoch.configuration.members if cut is None else cut.joined, now)
         self._work_off(now)
         self._settle(now)
 

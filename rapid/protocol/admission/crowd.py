@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from math import inf
 from typing import NamedTuple
 
-from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_ANNOUNCED_CROWDS, Endpoint
+from rapid.overlay.member import LEVEL_ANNOUNCED_CROWDS, Endpoint, Member
 from rapid.protocol.messages import JoinRequest
 
 CROWD = 16
@@ -70,10 +69,10 @@ class Crowd:
     def arrivals(self) -> list[Arrival]:
         return list(self._arrivals.values())
 
-    def remove_admitted(self, cut: Cut, now: float) -> None:
-        """Forget the joiners that this cut admits."""
+    def remove_admitted(self, members: Iterable[Member], now: float) -> None:
+        """Forget the joiners that are members now."""
         if self._arrivals:
-            asked = [one.at for member in cut.joined if (one := self._arrivals.pop(member.endpoint, None))]
+            asked = [one.at for member in members if (one := self._arrivals.pop(member.endpoint, None))]
             if len(asked) > CROWD and (gathering := now - min(asked)) > self._slow:
                 self._admitted, self._counts_until = len(asked), now + CONNECTING * gathering
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from rapid.overlay.cut import Cut
 from rapid.protocol.admission import crowd as crowds
 from rapid.protocol.admission.crowd import CROWD, Crowd
 
@@ -32,7 +31,7 @@ def test_silent_and_admitted_joiners_are_forgotten():
     for number, now in ((1, 0.0), (2, 1.0), (3, 2.0), (1, 3.0), (4, 11.0)):
         crowd.add(request(number), None, now)
     assert waiting(crowd) == [3, 1, 4]
-    crowd.remove_admitted(Cut.of(joined=[joiner(1), joiner(9)]), 11.0)
+    crowd.remove_admitted([joiner(1), joiner(9)], 11.0)
     assert waiting(crowd) == [3, 4]
     crowd.clear()
     assert waiting(crowd) == []
@@ -50,10 +49,10 @@ def test_an_admitted_crowd_counts_for_four_times_as_long_as_it_took_to_gather():
     crowd, numbers = Crowd(30.0, slow=3.0), range(CROWD + 1)
     for number in numbers:
         crowd.add(request(number), None, 1.0)
-    crowd.remove_admitted(Cut.of(joined=map(joiner, numbers)), 11.0)
+    crowd.remove_admitted(map(joiner, numbers), 11.0)
     crowd.add(request(100), None, 50.9)
     assert crowd.size == CROWD + 2
-    crowd.remove_admitted(Cut.of(joined=[joiner(100)]), 50.95)  # a straggler does not prolong that
+    crowd.remove_admitted([joiner(100)], 50.95)  # a straggler does not prolong that
     crowd.add(request(101), None, 51.0)
     assert crowd.size == 0
 
@@ -62,6 +61,6 @@ def test_a_crowd_that_has_gathered_quickly_ends_with_its_view():
     crowd, numbers = Crowd(30.0, slow=3.0), range(CROWD + 1)
     for number in numbers:
         crowd.add(request(number), None, 1.0)
-    crowd.remove_admitted(Cut.of(joined=map(joiner, numbers)), 4.0)
+    crowd.remove_admitted(map(joiner, numbers), 4.0)
     crowd.add(request(100), None, 4.0)
     assert crowd.size == 0
