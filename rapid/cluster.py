@@ -556,12 +556,12 @@ class Cluster(Lifetime):
 
         A callback usually returns nothing, or is async: a returned coroutine is awaited. The calls run one at
         a time, on the same event loop as for :meth:`subscribe`. An exception is logged and counted as
-        ``callbacks_failed``; the call is not retried, and later calls still run. Calls that have fallen more
-        than 3 s behind report the waiting views as one, which omits a member that came and went meanwhile.
+        ``callbacks_failed``; the call is not retried, and later calls still run.
 
         Returned tasks and async context managers, such as connections, are not awaited. Other awaitables
         count as futures. A call waits up to 3 s for the previous future of its member, or of ``batch``, and
-        for other futures only during the first 3 s of a backlog. Futures never delay a call by 10 s or more.
+        for other futures only during the first 3 s of a backlog. Futures never delay a call by 10 s or more:
+        after 3 s of such waits, late views are reported as one, which omits a member that came and went.
 
         Closing this member stops the callbacks without calling ``removed``. A running callback gets one
         second to finish.

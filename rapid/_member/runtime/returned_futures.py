@@ -60,6 +60,11 @@ class ReturnedFutures:
         """The futures that have outlasted their grace, each with the callback that returned it."""
         self._has_warned = False
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether the waits for futures, and not just slow callbacks, have caused the present backlog."""
+        return self._waited >= FUTURE_GRACE
+
     def on_change(self, view: View | None, delay: float, *, had_caught_up: bool) -> None:
         """Record the view that the next callbacks report, and the seconds that it has waited for them."""
         self._view, self._waited = view, 0.0 if had_caught_up else self._waited

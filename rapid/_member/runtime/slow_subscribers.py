@@ -15,7 +15,7 @@ SLOW_CALL = 30.0
 FAR_BEHIND = 30.0
 """Seconds that a change may wait for its calls without a warning."""
 MERGE_AFTER = 3.0
-"""Seconds that a view may wait for the calls of ``watch`` before it is merged with the later views."""
+"""Seconds that returned futures may delay a view before ``watch`` merges it with the later views."""
 
 
 class Lag:
@@ -38,17 +38,18 @@ class Lag:
         elif (seconds := clock() - self._since) > FAR_BEHIND:
             self._warn(seconds, "start long work as a task, or use cluster.views(newest_only=True)")
 
-    def catch_up(self, change: Change) -> Change:
-        """Return the change that was just taken; after ``MERGE_AFTER``, as one with all waiting views."""
+    def catch_up(self, change: Change, *, may_merge: bool) -> Change:
+        """Return the change that was just taken; if it may and is late, as one with all waiting views."""
         if not isinstance(change, ViewChange | ViewGap):
             return change
         with self._feed.lock:
-            waiting = iter(self._reader.take, None) if (delay := self._reader.delay) > MERGE_AFTER else ()
+            delay = self._reader.delay
+            waiting = iter(self._reader.take, None) if may_merge and delay > MERGE_AFTER else ()
             views = [one for one in (change, *waiting) if isinstance(one, ViewChange | ViewGap)]
         before, self.view = self.view, views[-1].view
         if before is None or len(views) == 1:
             return views[-1]
-        self._warn(delay, "watch reports the waiting views as one; use subscribe if you need each view")
+        self._warn(delay, "watch reports the waiting views as one; to get each, await the future yourself")
         merged = self.view.since(before)
         causes = {gone.node_id: gone for one in views if isinstance(one, ViewChange) for gone in one.removed}
         return replace(merged, removed=tuple(causes.get(gone.node_id, gone) for gone in merged.removed))

@@ -201,7 +201,8 @@ class Subscription:
         had_caught_up = self._changes.taken == self._feed.published
         change = await anext(self._changes)
         if self._watches is not None:
-            delay, change = self._changes.delay, self._lag.catch_up(change)
+            may_merge = self._futures.is_behind and not had_caught_up
+            delay, change = self._changes.delay, self._lag.catch_up(change, may_merge=may_merge)
             self._futures.on_change(self._lag.view, delay, had_caught_up=had_caught_up)
         self._due.extend(self._list_calls(change))
 
@@ -249,7 +250,6 @@ def call_on_this_thread(
 ) -> None:
     """Make the calls of a subscription of :mod:`rapid.blocking`, until they end."""
     lag = Lag(feed, reader)
-    changes = changes if watches is None else map(lag.catch_up, changes)
     calls = (call for change in changes for call in list_calls(change) if not reader._closed)
     try:
         for callback, argument in calls:

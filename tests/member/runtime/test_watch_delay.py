@@ -65,14 +65,15 @@ async def test_futures_of_any_duration_keep_order_and_pace(network, durations, r
 @pytest.mark.parametrize("wrap", [asyncio.gather, lambda coroutine: coroutine], ids=["future", "coroutine"])
 @pytest.mark.parametrize(("seconds", "keeps_up"), [(0.25, True), (1, False)])
 @virtual
-async def test_only_a_watcher_that_falls_behind_skips_views(network, wrap, seconds, keeps_up):
+async def test_only_a_watcher_whose_futures_fall_behind_skips_views(network, wrap, seconds, keeps_up):
     (watcher, leaver), changes = await network.start(2), []
     first = watcher.view.version
     watcher.watch(batch=lambda change: changes.append(change) or wrap(asyncio.sleep(seconds)))
     for step in range(9):
         await watcher.update(metadata={"step": str(step)})
     await leaver.leave()
-    await network.until(lambda: changes[-1].view.size == 1, timeout=6)
+    keeps_up |= wrap is not asyncio.gather  # only the waits for futures merge views
+    await network.until(lambda: changes[-1].view.size == 1, timeout=12 if keeps_up else 6)
     assert (len(changes) == watcher.view.version - first + 1) == keeps_up
     assert [gone.left for gone in changes[-1].removed] == [True]
     assert len(find_warnings(network, "has fallen behind")) == (not keeps_up)
@@ -99,14 +100,16 @@ async def test_a_restart_waits_for_the_future_of_its_removal(network):
 async def test_merged_views_still_report_a_restart_at_the_same_address(network):
     (watcher, other, _), calls, release = await network.start(3), [], asyncio.Event()
 
-    async def batch(_):
-        await release.wait()
+    def batch(_):
+        return asyncio.gather(release.wait())
 
     watcher.watch(
         joined=lambda one: calls.append(("joined", one.node_id)),
         removed=lambda one: calls.append(("removed", one.node_id)),
         batch=batch,
     )
+    for step in range(2):
+        await other.update(metadata={"step": str(step)})
     await other.leave()
     await (await network.add()).leave()
     successor = await network.add(other.endpoint)
@@ -176,9 +179,9 @@ async def test_a_lasting_future_does_not_end_the_order_of_other_callbacks(networ
     assert calls == ["batch", "begun", "written", "begun", "written", "batch"]
 
 
-def test_a_watcher_on_a_thread_that_falls_behind_skips_views(monkeypatch):
+def test_a_watcher_on_a_thread_that_falls_behind_sees_each_view(monkeypatch):
     versions, release = [], threading.Event()
-    monkeypatch.setattr("rapid._member.runtime.slow_subscribers.MERGE_AFTER", 0)
+    monkeypatch.setattr("rapid._member.runtime.slow_subscribers.MERGE_AFTER", 0)  # any delay counts as late
     with rapid.blocking.Cluster("127.0.0.1:0") as member:
         member.watch(batch=lambda change: versions.append(change.view.version) or release.wait(30))
         wait_until(lambda: versions)
@@ -186,4 +189,4 @@ def test_a_watcher_on_a_thread_that_falls_behind_skips_views(monkeypatch):
             member.update(metadata={"step": str(step)})
         release.set()
         wait_until(lambda: versions[-1] == member.view.version)
-    assert versions == [1, 4]
+    assert versions == [1, 2, 3, 4]
