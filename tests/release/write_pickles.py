@@ -136,8 +136,9 @@ def collect_values():
         return (
             found | {"Standing": Standing(State.JOINING, None)} | {f"State.{one.name}": one for one in State}
         )
-    from rapid import declarative
+    from rapid import declarative, simulation
 
+    found["Processors"] = simulation.Processors(received=0.001)
     move = declarative.Move("shards", ("s1",), "controllable__member", None, "10.0.0.1:7400", "capacity")
     found["Plan"] = declarative.Plan((move,), (declarative.Objective("fewest_moves", 3, 3),))
     found["Infeasible"] = declarative.Infeasible(("capacity",), True)

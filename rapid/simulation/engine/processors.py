@@ -8,6 +8,7 @@ from dataclasses import dataclass, fields
 from math import isfinite
 from typing import Any, Final
 
+from rapid._base.values import public_value
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import Installed, Notify, Output, Reply, Send
 from rapid.settings import stretch
@@ -22,6 +23,7 @@ SLICE: Final = 0.001
 """The seconds for which a starting process keeps a core that others wait for."""
 
 
+@public_value
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Processors:
     """The CPU cost of members' work, in seconds, and how members share machines.
