@@ -205,7 +205,7 @@ class FollowingChannel(_ChannelMethods):
         credentials: The credentials for the channels to the members. Without them the channels are insecure.
         options: The options for the channels to the members. Variables such as ``http_proxy`` are ignored
             unless ``("grpc.enable_http_proxy", 1)`` is among them. A backend that is down is tried every
-            second, unless they set ``grpc.max_reconnect_backoff_ms``.
+            second, unless they set ``grpc.max_reconnect_backoff_ms`` or a longer initial backoff.
         grace: Seconds that a call may continue after its member was removed from the view. It then fails with
             ``UNAVAILABLE``.
 
@@ -251,7 +251,9 @@ class FollowingChannel(_ChannelMethods):
             self._options += (("grpc.enable_http_proxy", 0),)
         if "grpc.max_reconnect_backoff_ms" not in given:
             # gRPC's pauses grow to 120 s, and would outlast the view that shows a backend's return
-            self._options += (("grpc.max_reconnect_backoff_ms", 1000),)
+            first = given.get("grpc.initial_reconnect_backoff_ms")
+            longest = max(first, 1000) if isinstance(first, int) else 1000
+            self._options += (("grpc.max_reconnect_backoff_ms", longest),)
         self._grace = grace
         self._providers: _Providers | None = None
         self._channels: dict[str, Backend] = {}

@@ -404,8 +404,8 @@ async def test_it_is_a_whole_channel_of_grpc() -> None:
             await channel.channel_ready()
 
 
-@pytest.mark.parametrize("options", [[], [("grpc.initial_reconnect_backoff_ms", 900)]])
-async def test_the_pauses_between_attempts_to_reach_a_backend_do_not_grow(options: Any) -> None:
+async def time_attempts(options: Any, count: int) -> list[float]:
+    """Return the times of a channel's first attempts to reach a backend that closes each connection."""
     attempts: list[float] = []
 
     def refuse(_: object, writer: asyncio.StreamWriter) -> None:
@@ -418,6 +418,17 @@ async def test_the_pauses_between_attempts_to_reach_a_backend_do_not_grow(option
             Cluster(ANY, metadata=metadata) as cluster,
             FollowingChannel(cluster, "grpc", options=options) as channel,
         ):
-            await until(lambda: channel.get_state(True) and len(attempts) > 5, every=0.1)
+            await until(lambda: channel.get_state(True) and len(attempts) >= count, every=0.1)
+    return attempts
+
+
+async def test_a_longer_initial_backoff_is_kept() -> None:
+    attempts = await time_attempts([("grpc.initial_reconnect_backoff_ms", 2000)], 2)
+    assert attempts[1] - attempts[0] > 1.4  # gRPC varies each pause by a fifth
+
+
+@pytest.mark.parametrize("options", [[], [("grpc.initial_reconnect_backoff_ms", 900)]])
+async def test_the_pauses_between_attempts_to_reach_a_backend_do_not_grow(options: Any) -> None:
+    attempts = await time_attempts(options, 6)
     # a busy machine stretches some pauses, but gRPC's own would all be longer by now
     assert min(attempts[4] - attempts[3], attempts[5] - attempts[4]) < 2
