@@ -90,7 +90,7 @@ class UnknownOutcomes:
                 "asyncio.timeout, or its unfinished requests can block the owner's other shards. An owner "
                 "also cancels its requests when its lease lapses; if its warnings or its counter "
                 "lease_lapses show that, give it more CPU time or raise settings.lease, which also delays "
-                "failovers and a new cluster's first work; for breakpoints, see 'On your own machine' in the "
+                "failovers and a new cluster's first work; for breakpoints, see 'Debuggers' in the "
                 "manual",
             )
 
