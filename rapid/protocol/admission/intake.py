@@ -44,7 +44,7 @@ class Intake:
         self._delays = delays
         self._joiners: dict[Endpoint, Member] = {}
         self._expected: dict[Endpoint, float] = {}
-        """When each unverified joiner has asked."""
+        """When each unverified joiner has asked, the earliest first."""
         self._slowest = 0.0
         """The seconds of this batch's longest verification. It fades while the seed keeps up."""
         self._began = inf
@@ -70,7 +70,8 @@ class Intake:
             self._joiners[joiner.endpoint] = joiner
             asked_at = self._expected.pop(joiner.endpoint, None)
             took = 0.0 if asked_at is None else now - asked_at
-            if asked_at is not None and took < self._settings.batch_idle_window and not self._expected:
+            is_latest = asked_at is not None and asked_at > next(reversed(self._expected.values()), -inf)
+            if is_latest and took < self._settings.batch_idle_window:
                 self._slowest /= 2  # the seed has caught up; a stream of joiners must not hold the batch
             limit = LONGEST_VERIFICATION * self._settings.join_attempt_timeout
             self._slowest = max(self._slowest, min(took, limit, VERIFICATION_PER_LAG * self._delays.lag(now)))

@@ -136,7 +136,8 @@ def test_one_stalled_joiner_does_not_hold_up_a_stream_on_idle_machines():
     assert set(crowd) <= set(world.newest.endpoints)
 
 
-def test_one_stall_of_the_seed_does_not_hold_up_a_stream_on_idle_machines():
+@pytest.mark.parametrize("deaths", [0, 1, 5])
+def test_one_stall_of_the_seed_does_not_hold_up_a_stream_on_idle_machines(deaths):
     world = World(1, trace_limit=0)
     (seed,) = world.add_members(1)
     world.add_members(2, votes=False)
@@ -146,6 +147,7 @@ def test_one_stall_of_the_seed_does_not_hold_up_a_stream_on_idle_machines():
     world.start(crowd := world.add_members(20, votes=False))
     world.run(0.0009)
     world.pause(seed, 3.0)
+    world.crash([crowd.pop() for _ in range(deaths)])
     for _ in range(20):
         world.run(0.33)
         world.start(world.add_members(1, votes=False))
