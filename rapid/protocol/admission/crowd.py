@@ -73,6 +73,7 @@ class Crowd:
         """Forget the joiners that are members now."""
         if self._arrivals:
             asked = [one.at for member in members if (one := self._arrivals.pop(member.endpoint, None))]
+            asked = [at for at in asked if now < at + self._lifetime]  # only add() drops silent joiners
             if len(asked) > CROWD and (gathering := now - min(asked)) > self._slow:
                 self._admitted, self._counts_until = len(asked), now + CONNECTING * gathering
 

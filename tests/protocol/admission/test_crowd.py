@@ -64,3 +64,12 @@ def test_a_crowd_that_has_gathered_quickly_ends_with_its_view():
     crowd.remove_admitted(map(joiner, numbers), 4.0)
     crowd.add(request(100), None, 4.0)
     assert crowd.size == 0
+
+
+def test_joiners_that_return_much_later_through_another_seed_leave_no_crowd_here():
+    crowd, numbers = Crowd(30.0, slow=3.0), range(CROWD + 1)
+    for number in numbers:
+        crowd.add(request(number), None, 1.0)
+    crowd.remove_admitted(map(joiner, numbers), 600.0)
+    crowd.add(request(100), None, 601.0)
+    assert crowd.size == 0
