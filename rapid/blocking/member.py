@@ -346,7 +346,8 @@ class Cluster:
         changes = Changes(self._cluster)
 
         def follow() -> None:
-            call_on_this_thread(self._cluster._feed, changes, changes, list_calls, watches)
+            calls = (call for change in changes for call in list_calls(change) if not changes._closed)
+            call_on_this_thread(self._cluster._feed, changes, calls, watches)
 
         try:
             start_application_thread(follow, "rapid subscriber")

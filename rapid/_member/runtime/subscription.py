@@ -246,11 +246,10 @@ class Subscription:
 
 
 def call_on_this_thread(
-    feed: Feed, reader: Reader, changes: Iterable[Change], list_calls: ListCalls, watches: WatchCalls | None
+    feed: Feed, reader: Reader, calls: Iterable[Call], watches: WatchCalls | None
 ) -> None:
     """Make the calls of a subscription of :mod:`rapid.blocking`, until they end."""
     lag = Lag(feed, reader)
-    calls = (call for change in changes for call in list_calls(change) if not reader._closed)
     try:
         for callback, argument in calls:
             lag.check(callback)
