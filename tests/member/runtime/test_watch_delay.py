@@ -123,7 +123,10 @@ async def test_merged_views_still_report_a_restart_at_the_same_address(network):
 async def test_merged_views_match_the_view_after_an_eviction(network):
     (watcher, leaver, *others), pool, release = await network.start(4), set(), asyncio.Event()
     former = watcher.me
-    watcher.watch(joined=pool.add, removed=pool.remove, batch=lambda _: release.wait())
+    # the future allows a merge, and the coroutine then holds up the calls until after the eviction
+    results = iter([asyncio.gather(release.wait()), release.wait()])
+    watcher.watch(joined=pool.add, removed=pool.remove, batch=lambda _: next(results, None))
+    await watcher.update(metadata={"step": "1"})
     network.isolate(watcher)
     await network.until(lambda: former not in others[0].view)
     await leaver.leave()
@@ -134,6 +137,7 @@ async def test_merged_views_match_the_view_after_an_eviction(network):
     release.set()
     await network.until(lambda: pool == set(watcher.view.members), timeout=0.1)
     assert not watcher.stats["callbacks_failed"]
+    assert find_warnings(network, "has fallen behind"), "no views were merged"
 
 
 @virtual
