@@ -15,7 +15,7 @@ SLOW_CALL = 30.0
 FAR_BEHIND = 30.0
 """Seconds that a change may wait for its calls without a warning."""
 MERGE_AFTER = 3.0
-"""Seconds that returned futures may delay a view before ``watch`` merges it with the later views."""
+"""Seconds that a view must have waited before ``watch`` may merge it with the later views."""
 
 
 class Lag:
