@@ -7,7 +7,8 @@ from collections import Counter
 import pytest
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.messages import Message, Probe, ProbeAck
+from rapid.protocol.messages import GossipBatch, Message, Probe, ProbeAck
+from rapid.settings import Settings
 from rapid.simulation import ScenarioError, scenarios
 from rapid.simulation.studies.costs import Cost, CostStudy
 
@@ -63,9 +64,16 @@ def test_probes_and_acks_are_kept_apart() -> None:
 
 
 def test_section_6_messages_a_member_do_not_grow_with_the_cluster() -> None:
-    # the root sends up to 2 K more if reports are late, which depends on the seed
-    small, large = [cost(80, seed).change for seed in range(1, 5)], cost(240).change
-    assert large.most_sent < 1.5 * max(one.most_sent for one in small)
+    def has_content(message: Message) -> int:
+        is_batch = isinstance(message, GossipBatch)
+        return int(not is_batch or bool(message.alerts or message.proposals or message.votes))
+
+    # While reports are late, the root also sends empty batches: up to three rounds to 2 K members at most.
+    # The seed decides how many, so they are limited separately.
+    small = [CostStudy(size=has_content, seed=seed).measure(80).change for seed in range(1, 5)]
+    large = CostStudy(size=has_content).measure(240).change
+    assert large.most_bytes < 1.5 * max(one.most_bytes for one in small)
+    assert large.most_sent <= large.most_bytes + 3 * 2 * Settings().k
     assert large.mean_sent < 1.1 * min(one.mean_sent for one in small)
 
 
