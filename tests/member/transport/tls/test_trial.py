@@ -129,6 +129,7 @@ async def test_a_reload_uses_the_old_files_until_the_answer(
         doubt_every_key(monkeypatch)
         renew()
         async with asyncio.timeout(30), other:
+            await until(lambda: trials.called)  # its thread may be slower than the join
             assert (trials.call_count, member.stats.get("certificates_reloaded", 0)) == (1, 0)
             assert not member.stats.get("certificates_rejected")
             if is_replaced:  # the answer then concerns files that are gone
