@@ -68,8 +68,9 @@ def test_section_6_messages_a_member_do_not_grow_with_the_cluster() -> None:
         is_batch = isinstance(message, GossipBatch)
         return int(not is_batch or bool(message.alerts or message.proposals or message.votes))
 
-    # While reports are late, the root also sends empty batches: up to three rounds to 2 K members at most.
-    # The seed decides how many, so they are limited separately.
+    # While reports are late, the root sends rounds of empty batches to up to 2 K members. The seed decides
+    # how many rounds; three is the most that was seen. These batches get the size 0, so that most_bytes
+    # counts the other messages.
     small = [CostStudy(size=has_content, seed=seed).measure(80).change for seed in range(1, 5)]
     large = CostStudy(size=has_content).measure(240).change
     assert large.most_bytes < 1.5 * max(one.most_bytes for one in small)
