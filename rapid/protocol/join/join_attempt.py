@@ -96,6 +96,7 @@ class JoinAttempt:
         """Why a cluster has not admitted this process. While a seed is a member, that explains the most."""
         self._refusal: str | None = None
         """A seed's refusal. It explains more than the silence of a seed that was asked later."""
+        self._is_between_rounds = False
         self.on_discovered(seeds)
         self._asking = Asking(settings, self._next_round())
         self._fetching = Fetching(self._outbox)
@@ -104,7 +105,11 @@ class JoinAttempt:
 
     def on_discovered(self, seeds: Sequence[Endpoint]) -> None:
         """Set the seeds for the next round."""
-        self._contacts.on_discovered(seeds)
+        contacts = self._contacts
+        contacts.on_discovered(seeds)
+        # a follower waits long for each silent seed, so one more round of old addresses could time it out
+        if self._is_between_rounds and self._is_follower and {*contacts.next_seeds} != {*contacts.seeds}:
+            self._asking.round = self._next_round()
 
     def may_be_admitted(self, now: float) -> bool:
         """Return whether the cluster may still admit this process."""
@@ -479,7 +484,7 @@ class JoinAttempt:
 
     def _ask_next(self, now: float) -> None:
         """Send a join request to the next peer, asking for its vote if this process is the candidate."""
-        seed = self._asking.ask_next(now)
+        seed, self._is_between_rounds = self._asking.ask_next(now), False
         self._contacts.answers.on_asked(seed)
         to_seed = self._is_first_join and seed in self._contacts.seeds
         request = self.founding.create_request(
@@ -503,7 +508,7 @@ class JoinAttempt:
         self._outbox.put(Discover())
         self._schedule(now + self._asking.back_off() * (0.5 + self._rng.random()), now)
         self._timeouts.renew_patience()
-        self._asking.round = self._next_round()
+        self._asking.round, self._is_between_rounds = self._next_round(), True
         return None
 
     def _next_round(self) -> JoinRound:

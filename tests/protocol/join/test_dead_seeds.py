@@ -10,8 +10,10 @@ import pytest
 
 from rapid.protocol.join import timeouts
 from rapid.protocol.messages import JoinRequest
+from rapid.protocol.outputs import Discover
 from rapid.simulation import Processors, World
 from rapid.testing import VirtualNetwork
+from tests.protocol.harness import at
 
 from .test_join_steps import OUTSIDE, WAIT, Joiner
 
@@ -76,6 +78,54 @@ def test_a_real_member_finds_three_living_seeds_among_60(is_seed, seed):
         assert [member.stats["streams_delayed"] for member in members] == [0] * 4
 
     VirtualNetwork(seed=seed).run(join)
+
+
+@pytest.mark.parametrize("stale", [1, 6, 10])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_real_member_follows_seeds_that_have_moved_within_one_round(stale, seed):
+    """As when all pods are replaced, and the name server keeps their old addresses for a while."""
+
+    async def join(network):
+        dead = [network.address() for _ in range(3)]
+        await network.crash(*dead, silent=True)
+        living = [member.endpoint for member in await network.start(3)]
+        began, fresh_at = network.now, []
+
+        async def look_up():
+            if network.now < began + stale:
+                return dead
+            fresh_at.append(network.now)
+            return living
+
+        await network.add(seeds=look_up, votes=False)
+        assert network.now - fresh_at[0] < 1.0
+        assert network.now - began < stale + 13.0
+
+    VirtualNetwork(seed=seed).run(join)
+
+
+def end_round(joiner):
+    """Let the seeds stay silent until the joiner has them looked up again."""
+    while not any(isinstance(output, Discover) for output in joiner.context.outbox.drain()):
+        joiner.attempt.wake(joiner.attempt.due)
+
+
+@pytest.mark.parametrize("found", [(4, 5, 6), (3, 4), (2,)])
+def test_the_round_after_a_look_up_asks_its_result_and_keeps_the_pause(found):
+    joiner = Joiner(2, 3)
+    end_round(joiner)
+    due = joiner.attempt.due
+    joiner.attempt.on_discovered([*map(at, found)])
+    times, asked, _ = zip(*(joiner.next_request() for _ in found), strict=True)
+    assert (times[0], set(asked)) == (due, {*map(at, found)})
+
+
+def test_a_late_look_up_does_not_start_a_round_again():
+    joiner = Joiner(2, 3, 4)
+    end_round(joiner)
+    first = joiner.next_request()[1]
+    joiner.attempt.on_discovered([first, at(5)])
+    assert {first, joiner.next_request()[1], joiner.next_request()[1]} == {at(2), at(3), at(4)}
 
 
 def test_a_mass_join_asks_busy_seeds_no_more_often_than_without_the_hurry(monkeypatch):
