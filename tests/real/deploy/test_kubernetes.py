@@ -33,7 +33,7 @@ def cluster(applied: Installation) -> Iterator[Installation]:
     """The installation. No container may crash, fail a hook or outlast its grace period in a scenario."""
     before = applied.problems()
     yield applied
-    assert applied.problems() == before
+    assert applied.problems() == before, applied.describe()
 
 
 def evict(cluster: Installation, name: str, *, dry_run: bool = False) -> bool:

@@ -115,7 +115,9 @@ class PodWorker:
         grace = self.pod["spec"]["terminationGracePeriodSeconds"]
         while not self.deleted.wait(0.1):
             if container.status is not None:
-                self.problems.append(f"the container exited with status {container.status}")
+                # pytest deletes the log after a few more runs
+                last = self.log.read_text()[-2000:]
+                self.problems.append(f"the container exited with status {container.status}: {last}")
                 return
             name = min(due, key=due.__getitem__)
             if time.monotonic() < due[name]:
