@@ -96,7 +96,8 @@ class JoinAttempt:
         """Why a cluster has not admitted this process. While a seed is a member, that explains the most."""
         self._refusal: str | None = None
         """A seed's refusal. It explains more than the silence of a seed that was asked later."""
-        self._is_between_rounds = False
+        self._may_replace_round = False
+        """Whether the next round has not begun, and has only seeds that were just asked."""
         self.on_discovered(seeds)
         self._asking = Asking(settings, self._next_round())
         self._fetching = Fetching(self._outbox)
@@ -108,8 +109,8 @@ class JoinAttempt:
         contacts = self._contacts
         contacts.on_discovered(seeds)
         # a follower waits long for each silent seed, so one more round of old addresses could time it out
-        if self._is_between_rounds and self._is_follower and {*contacts.next_seeds} != {*contacts.seeds}:
-            self._asking.round = self._next_round()
+        if self._may_replace_round and self._is_follower and {*contacts.next_seeds} != {*contacts.seeds}:
+            self._asking.round, self._may_replace_round = self._next_round(), False
 
     def may_be_admitted(self, now: float) -> bool:
         """Return whether the cluster may still admit this process."""
@@ -484,7 +485,7 @@ class JoinAttempt:
 
     def _ask_next(self, now: float) -> None:
         """Send a join request to the next peer, asking for its vote if this process is the candidate."""
-        seed, self._is_between_rounds = self._asking.ask_next(now), False
+        seed, self._may_replace_round = self._asking.ask_next(now), False
         self._contacts.answers.on_asked(seed)
         to_seed = self._is_first_join and seed in self._contacts.seeds
         request = self.founding.create_request(
@@ -508,7 +509,8 @@ class JoinAttempt:
         self._outbox.put(Discover())
         self._schedule(now + self._asking.back_off() * (0.5 + self._rng.random()), now)
         self._timeouts.renew_patience()
-        self._asking.round, self._is_between_rounds = self._next_round(), True
+        self._may_replace_round = {*self._contacts.next_seeds} <= {*self._contacts.seeds}
+        self._asking.round = self._next_round()
         return None
 
     def _next_round(self) -> JoinRound:

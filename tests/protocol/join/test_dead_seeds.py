@@ -128,6 +128,17 @@ def test_a_late_look_up_does_not_start_a_round_again():
     assert {first, joiner.next_request()[1], joiner.next_request()[1]} == {at(2), at(3), at(4)}
 
 
+@pytest.mark.parametrize("fallback", [(), (2,), (3,)])
+def test_the_result_of_a_late_look_up_is_asked_although_a_prompt_one_follows(fallback):
+    joiner = Joiner(2)
+    end_round(joiner)
+    joiner.next_request()
+    joiner.attempt.on_discovered([at(5)])
+    end_round(joiner)
+    joiner.attempt.on_discovered([*map(at, fallback)])
+    assert joiner.next_request()[1] == at(5)
+
+
 def test_a_mass_join_asks_busy_seeds_no_more_often_than_without_the_hurry(monkeypatch):
     def count_requests():
         world, sent = World(1, processors=Processors(members=1)), Counter()
