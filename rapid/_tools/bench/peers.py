@@ -157,6 +157,7 @@ PEERS = (
     Peer("rapid-0.7.0", "0.7.0", "release-0.7.0", gives_up=True),
     Peer("rapid-0.8.0", "0.8.0", "release-0.8.0", gives_up=True),
     Peer("rapid-0.9.0", "0.9.0", "release-0.9.0", gives_up=True),
+    Peer("rapid-0.10.0", "0.10.0", "release-0.10.0", gives_up=True),
 )
 
 
