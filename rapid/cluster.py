@@ -106,11 +106,11 @@ class Cluster(Lifetime):
             longer than ``settings.rejoin_timeout``, the member is closed (see :class:`RejoinFailed`).
         merge: Whether to move to a higher-ranking cluster after a split brain, once that cluster admits this
             member. On by default if both clusters have the same ``cluster_name``. When off, the member moves
-            only if it is alone or has just joined. Otherwise it stays and reports :class:`OtherClusterFound`,
-            and its cluster stops exclusive work such as shards and locks.
+            only in the cases that :class:`OtherClusterFound` lists, for example if it is alone. Otherwise it
+            stays, and its cluster stops exclusive work such as shards and locks.
         bootstrap_expect: How many processes must see each other before one of the seeds starts a cluster.
             This prevents two clusters when processes start simultaneously. :meth:`start` returns when the
-            view has that many members, or immediately in a cluster that was formed earlier.
+            view has that many members, or sooner in an established cluster.
         cluster_id: The id of the only cluster to join, in hex. A replacement created with
             :meth:`force_new_cluster` is accepted too.
         cluster_name: A name that all members must share, at most 255 bytes long. A process with a different
@@ -118,9 +118,9 @@ class Cluster(Lifetime):
         state: The path of a state file, which persists this member's cluster, consensus votes and updates. A
             process that restarts with the file resumes as the same member, with its last view. It is neither
             ready nor the leader until a majority answers. If it was removed in the meantime, it rejoins the
-            same cluster, and :meth:`start` waits regardless of ``settings.join_timeout``. A voter with a
-            state file never bootstraps another cluster. Changes made with :meth:`update` survive a restart,
-            unless the ``metadata`` or ``votes`` argument differs from the previous run.
+            same cluster, and :meth:`start` waits regardless of ``settings.join_timeout``. If most voters have
+            state files, none of those bootstraps another cluster. Changes made with :meth:`update` survive a
+            restart, unless the ``metadata`` or ``votes`` argument differs from the previous run.
 
             When the ``async with`` block or the program ends, a member with a state file closes without
                 leaving, so the cluster survives a shutdown of all machines. To leave, call :meth:`leave`,
@@ -228,7 +228,8 @@ class Cluster(Lifetime):
         first, within ``settings.exit_timeout``, unless it has a ``state`` file.
 
         Returns:
-            The first view that this member is in, with at least ``bootstrap_expect`` members.
+            The first view that this member is in. While a new cluster only grows, this call waits for a view
+            with ``bootstrap_expect`` members. An established cluster may have fewer.
 
         Raises:
             BindError: The member cannot listen on the address.
@@ -550,9 +551,10 @@ class Cluster(Lifetime):
         """Register callbacks for members that join, are removed or are updated.
 
         First, ``joined`` is called for each current member, including this one. A set that you update from
-        the callbacks matches the view, even after missed views, an eviction or a move to another cluster. For
+        the callbacks follows the view, even after missed views, an eviction or a move to another cluster. For
         each view the order is ``removed``, ``joined``, ``updated``, ``batch``, so a process that restarts at
-        the same address is removed before it joins again.
+        the same address is removed before it joins again. The callbacks run after :attr:`view` has changed,
+        so the view may list a member that your set still lacks.
 
         A callback usually returns nothing, or is async: a returned coroutine is awaited. The calls run one at
         a time, on the same event loop as for :meth:`subscribe`. An exception is logged and counted as

@@ -61,7 +61,9 @@ class Settings:
     Durations are in seconds. You can also pass a ``timedelta``, or a string such as ``"500ms"``.
 
     ``k``, ``h``, ``l`` and ``message_limit`` must be the same on all members. So must ``lease``, except
-    during a rollout. All other settings may differ between members.
+    during a rollout. **Unless the voters have state files, exclusive work also needs the same
+    ``probe_interval`` and ``probe_timeout`` on all members.** While they differ, a new cluster may start work
+    before the old one has found it. Other settings may differ.
 
     A time that you pass counts as set by you, even if it equals the default. So do all times of settings that
     you rebuild from JSON; copies, pickles and ``dataclasses.replace`` keep the distinction. It matters for
@@ -170,8 +172,8 @@ class Settings:
     paper: 40 % of 10). A higher value tolerates more message loss and detects failures later."""
     batch_idle_window: float = 0.1
     """Seconds without a new alert after which the collected alerts are sent. A longer window puts more
-    changes into one view and delays each of them. During a mass join the window is up to three times as long,
-    or longer if thousands of processes join."""
+    changes into one view and delays each of them. While several processes join, the window grows with their
+    number and with the seed's delays. On a seed that lacks CPU time, it can last several seconds."""
     batch_max_delay: float = 0.5
     """The maximum number of seconds for which an alert is held for batching. A longer delay puts more changes
     into one view. A mass join may wait three times as long or more, so that a whole cluster joins

@@ -274,7 +274,8 @@ class Watchdog:
             return
         self._lag = lag
         remedy = (
-            f"give discovery.witness() a wait of five times the name cache's lifetime, at least "
+            "give discovery.witness() a wait of more than five times the age of the oldest answer that a "
+            "name cache may return (stacked caches add up), at least "
             f"{wait_for_lag(lag, self.node.settings):.0f} s, or use discovery.kubernetes()"
         )
         log.report(

@@ -149,6 +149,8 @@ async def test_a_member_warns_when_its_cache_lags_behind_that_of_a_joiner(networ
     await network.until(lambda: first.cluster.status.reason, 40)
     assert first.cluster.stats["witness_lags"]
     assert "the witness lags behind" in network.timeline()
+    # stacked caches add up, so five times the lifetime of one cache is too short
+    assert "oldest answer" in first.cluster.status.reason
 
 
 @virtual
