@@ -31,6 +31,7 @@ import os
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from inspect import iscoroutinefunction
 from math import inf
 from pathlib import Path
@@ -38,6 +39,7 @@ from typing import TYPE_CHECKING
 
 from rapid._base.arguments import require_bool, require_whole
 from rapid._base.callables import as_async, require_function
+from rapid._base.system.paths import locate
 from rapid._member.parsing import decode, parse_address_lines
 from rapid._member.runtime.seeds import (
     CurrentProvider,
@@ -46,6 +48,7 @@ from rapid._member.runtime.seeds import (
     SrvProvider,
     TimedProvider,
     as_seeds,
+    start_directory,
     static,
 )
 from rapid._member.runtime.witness import Witnessing
@@ -325,7 +328,7 @@ def command(
     and misreads an argument that has both an operator and a double quote.
 
     Args:
-        arguments: The program and its arguments.
+        arguments: The program and its arguments. It runs in the working directory of the member's start.
         port: The port for hosts that are printed without one.
         timeout: Seconds after which the program is killed, together with its children.
 
@@ -518,6 +521,7 @@ def file(path: str | os.PathLike[str]) -> SeedProvider:
     """Provide the ``HOST:PORT`` addresses in a text file, one or more per line; ``#`` starts a comment.
 
     The file is read at each look-up. Replace it with a rename, so that it is never read when half written.
+    A relative path is looked up in the working directory of the member's start, then in the current one.
 
     Args:
         path: The file, of at most 1 MiB. It need not exist yet. ``~`` is the home directory.
@@ -531,16 +535,16 @@ def file(path: str | os.PathLike[str]) -> SeedProvider:
     # A folder named ~ keeps its meaning. Unlike pathlib, os.path also answers inside a closed folder.
     path = path if os.path.exists(path) else _expand_home(path)
 
-    def read() -> bytes:
-        if Path(path).is_dir():
+    def read(directory: str) -> bytes:
+        if (found := Path(locate(path, directory))).is_dir():
             raise EndpointError(
                 f"{os.fspath(path)} is a directory; use discovery.directory or --seed-directory"
             )
-        with Path(path).open("rb") as opened:
+        with found.open("rb") as opened:
             return opened.read(_SIZE_LIMIT + 1)
 
     async def provide() -> list[Endpoint]:
-        return _parse_seeds(os.fspath(path), await on_daemon_thread(read))
+        return _parse_seeds(os.fspath(path), await on_daemon_thread(partial(read, start_directory.get())))
 
     return provide
 

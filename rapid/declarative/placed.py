@@ -10,6 +10,7 @@ from typing import Generic, cast
 
 from rapid._base.concurrency.originals import monotonic
 from rapid._base.log import log
+from rapid._base.system.paths import get_directory, locate
 from rapid.declarative.connections import adapt, connect, is_url, require_location
 from rapid.declarative.database import Database
 from rapid.declarative.sqlite import SQLite, open_file
@@ -78,6 +79,8 @@ class Placed(Generic[Key]):
         SettingsError: ``interval`` is not above 0, or ``path`` is the URL of another kind of database.
     """
 
+    _directory = ""  # the working directory at the first call
+
     def __init__(self, path: str, table: str, *, interval: Duration = 0.02) -> None:
         interval = require_seconds("interval", interval)
         if interval <= 0:
@@ -98,6 +101,7 @@ class Placed(Generic[Key]):
         Raises:
             StateError: The database cannot be read, or has no placement of this table.
         """
+        self._directory = self._directory or get_directory()
         began, warn_after = monotonic(), WARN_AFTER
         while isinstance(found := await asyncio.to_thread(self._read, view), str):
             if (waited := monotonic() - began) >= warn_after:
@@ -114,7 +118,7 @@ class Placed(Generic[Key]):
 
     def _read(self, view: View) -> dict[Key, str] | str:
         """Return the placement of a view, or the reason why there is none yet."""
-        with connect(self._location, "the placement") as connection:
+        with connect(locate(self._location, self._directory), "the placement") as connection:
             db = adapt(connection)
             with db.reading():
                 require_format(db)

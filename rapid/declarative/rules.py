@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from rapid._base.system.paths import get_directory, locate
 from rapid.declarative.connections import Connection, connect
 from rapid.declarative.database import quoted
 from rapid.declarative.errors import DataError
@@ -22,7 +23,7 @@ class Rules:
     def __init__(
         self, location: str, policy: PolicySource, columns: Mapping[str, int | str], deadline: float
     ) -> None:
-        self._location = location
+        self._location, self._directory = location, ""
         self._policy = read_policy(policy)
         self._members = MemberRows(columns)
         self._deadline = deadline
@@ -31,6 +32,7 @@ class Rules:
 
     def validate(self) -> None:
         """Raise the errors that the policy and the schema would cause in each plan."""
+        self._directory = get_directory()
         with connect(self._location, "the tables") as connection:
             model, _, _ = self._compile(connection)
             self._members.find_columns(model._db)
@@ -56,7 +58,7 @@ class Rules:
             update = f"UPDATE {name} SET {decided} = ?, {quoted(PREVIOUS + column)} = ? WHERE row__ = ?"
             copy.db.executemany(update, rows)
 
-        with connect(self._location, "the tables") as connection:
+        with connect(locate(self._location, self._directory), "the tables") as connection:
             model, table, column = self._compile(connection)
             plan = model._solve(self._deadline, prepare)
         owners.update((_name_shard(table, move.key), move.after) for move in plan.moves)

@@ -217,3 +217,13 @@ def test_names_keep_their_types_and_an_unknown_format_is_refused():
     assert decode_plan(Value("plan", 1, encode_plan(owners), 0)) == owners
     with pytest.raises(rapid.StateError, match="newer format"):
         decode_plan(Value("plan", 1, b"\x02", 0))
+
+
+async def test_a_relative_database_is_found_after_a_change_of_directory(service, path, monkeypatch):
+    monkeypatch.chdir(path.parent)
+    member = await service.add(path.name, capacity=7)
+    await service.until_all_run()
+    monkeypatch.chdir(path.parent.parent)
+    execute(path, "INSERT INTO shards VALUES ('new', 1, NULL, NULL)")
+    await service.blocks[member].replan()
+    await service.until_all_run(7)

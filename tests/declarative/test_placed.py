@@ -124,3 +124,13 @@ async def test_what_is_no_placement_is_refused(
         await Placed(f"{path}.other", "shards")(first)
     with pytest.raises(SettingsError, match="interval"):
         Placed(path, "shards", interval=0)
+
+
+async def test_a_relative_path_is_found_after_a_change_of_directory(
+    db: sqlite3.Connection, placement: Placement, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    placed, now = Placed[tuple[str, str]]("placement.sqlite", "shards"), view(1, 1, 2)
+    placement.place(now.token, now)
+    for folder in (tmp_path, tmp_path.parent):
+        monkeypatch.chdir(folder)
+        assert await placed(now) == where(db)

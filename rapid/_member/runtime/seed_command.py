@@ -9,7 +9,9 @@ from contextlib import suppress
 from typing import IO
 
 from rapid._base.concurrency.green import find_subprocess
+from rapid._base.system.paths import locate
 from rapid._base.system.processes import kill_group, prepare_command
+from rapid._member.runtime.seeds import start_directory
 from rapid._member.transport.daemon_thread import on_daemon_thread
 
 _ERROR_TAIL = 300
@@ -51,9 +53,10 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
 
 def _start(arguments: Sequence[str]) -> subprocess.Popen[bytes]:
     command, pipe = prepare_command(arguments), subprocess.PIPE
+    cwd = None if (found := locate(".", start_directory.get())) == "." else found
     try:
         start: type[subprocess.Popen[bytes]] = find_subprocess().Popen
-        return start(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, process_group=0)
+        return start(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, process_group=0, cwd=cwd)
     except OSError as error:
         error.filename = arguments[0]  # Windows does not name it
         raise

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from ipaddress import ip_address
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from rapid._base.concurrency.calling import attempt, attempt_apart
 from rapid._base.log import log
+from rapid._base.system.paths import get_directory
 from rapid._member.parsing import normalize_address
 from rapid._member.runtime.own_host import Listener, is_local, is_own_name
 from rapid._member.runtime.own_host import is_wildcard as is_wildcard
@@ -45,6 +47,8 @@ LOOKUP_ATTEMPTS = 5
 """The time that a seed look-up may take, as a multiple of ``join_attempt_timeout``."""
 LOOKOUTS = 4
 """How many members of an idle cluster resolve a seed's name anew in each search for rivals, on average."""
+start_directory = ContextVar("rapid start directory", default="")
+"""The working directory in which the member that calls a provider has started."""
 
 
 @dataclass(frozen=True)
@@ -200,7 +204,7 @@ class Discovery:
         """Why the seeds on other hosts cannot reach this member, if it listens only on loopback."""
         self.look_up = provider.look_up if isinstance(provider, SrvProvider) else None
         """The replacement for the system's resolver, if the provider has one."""
-        self._provider = provider
+        self._provider, self._directory = provider, get_directory()
         self._timeout = timeout
         self._stats = stats
         self._as_written = as_written
@@ -280,6 +284,7 @@ class Discovery:
         limit, is_late = asyncio.timeout(timeout), self._querying is not None
 
         async def ask() -> Sequence[Endpoint]:
+            start_directory.set(self._directory)
             async with limit:
                 return as_seeds(await (self._query() if self._uses_late_records else self._provider()))
 

@@ -7,12 +7,14 @@ import os
 import time
 from collections import Counter
 from contextlib import suppress
+from copy import copy
 from typing import Any
 
 from rapid._base.concurrency.originals import Lock
 from rapid._base.concurrency.threads import start_thread
 from rapid._base.grpc_import import grpc
 from rapid._base.log import log
+from rapid._base.system.paths import get_directory, locate
 from rapid._member.transport.tls import TLS, Material, Name, covers, fingerprint_files, load, names_of
 from rapid.errors import TLSError
 
@@ -38,7 +40,7 @@ class Credentials:
     """
 
     def __init__(self, tls: TLS, stats: Counter[str], *, may_block: bool = True) -> None:
-        self.tls = tls
+        self.tls, self._directory = tls, get_directory()
         # only this class changes these counters, with the lock held
         self._stats = stats
         self._lock = Lock()
@@ -129,14 +131,20 @@ class Credentials:
             self._served = self._newest
             return _for_server(self._served)
 
+    def _locate_files(self) -> TLS:
+        tls = copy(self.tls)  # replace() would read and validate the files
+        for field in () if tls.uses_secret else ("ca", "certificate", "key"):
+            object.__setattr__(tls, field, locate(getattr(tls, field), self._directory))
+        return tls
+
     def _reload_if_changed(self) -> None:
         """Reload the TLS files if they have changed, or an authority's validity has begun or ended."""
-        seen = fingerprint_files(self.tls)
+        seen = fingerprint_files(tls := self._locate_files())
         if seen == self._fingerprints and time.time() < self._newest.stale_at:
             self.rejection = None
             return
         try:
-            found = load(self.tls, is_reload=True, may_block=False)
+            found = load(tls, is_reload=True, may_block=False)
             self._check(found)
         except BlockingIOError:
             if not self._is_trying:
@@ -165,7 +173,7 @@ class Credentials:
         """Run the trial handshake, which takes seconds, without the lock. Then reload with its answer."""
         try:
             with suppress(TLSError):  # the reload reports it
-                load(self.tls, is_reload=True)
+                load(self._locate_files(), is_reload=True)
         finally:
             with self._lock:
                 self._is_trying = False

@@ -33,7 +33,8 @@ class TLS:
     The constructor takes PEM files instead of a secret. The certificate must name this member's advertised
     host. It must be valid for server authentication and, with ``mutual``, for client authentication. The
     files are checked at each new connection, and reloaded if one has changed. If the new files do not match
-    each other, the error is logged and counted, and the last valid files stay in use.
+    each other, the error is logged and counted, and the last valid files stay in use. Relative paths refer
+    to the working directory at the member's start.
 
     **Certificates.** The files must meet these requirements:
 
