@@ -58,37 +58,21 @@ class Cluster(Lifetime):
 
     Use it as a context manager, ``async with Cluster(...) as cluster:``, or call :meth:`start` and
     :meth:`leave`. The process bootstraps a new cluster if it has no seeds, or if it is the first seed and no
-    other seed is in a cluster.
+    other seed is in a cluster. ``docs/guides/applications.md`` covers starting and stopping.
 
     The protocol runs on a background thread, so the process stays a member even if the application blocks its
     event loop. You can use a ``Cluster`` from any event loop, but not across a fork.
 
-    Views, changes, rings, tokens and errors can be pickled; a ``Cluster`` cannot. Views, changes and the
-    status are dataclasses, so ``json.dumps(dataclasses.asdict(view), default=str)`` works. FastAPI's encoder
-    needs ``custom_encoder={rapid.NodeId: str}``.
-
-    **SIGTERM.** If the program has no handler for SIGTERM, the library's handler halts the main thread,
-    leaves the cluster and terminates the process. :meth:`leave` lists the timeouts.
-
-    - There is no handler on Windows, or if SIGTERM is ignored.
-    - Signals within 0.75 s count as one.
-    - PID 1 exits with status 143.
-    - The halted code keeps its file locks and connections until the process exits, which can be just after
-      the next owner has started.
-    - ``signal.getsignal`` reports the handler as ``SIG_DFL``. So the member also leaves when another handler,
-      such as uvicorn's, restores the default and raises the signal again. ``sigaction`` does see the handler,
-      so install C handlers before the first member starts.
+    Views, changes, rings, tokens and errors can be pickled; a ``Cluster`` cannot.
 
     Args:
         listen: The address to listen on, as ``host:port``; port 0 picks a free port.
         seeds: The addresses to contact in order to join, or a function that returns them (see
-            :mod:`rapid.discovery`). Ideally, all members have the same seeds. Host names are resolved at each
-            attempt, and every resolved address is a seed.
+            :mod:`rapid.discovery`). Ideally, all members have the same seeds.
         metadata: Attributes that all members can read, such as this member's role. :meth:`update` changes
             them.
-        votes: Whether this member votes on view changes. By default all members do. If only a few vote, such
-            as five, any number of the others may fail simultaneously, because the quorum is a majority of the
-            voters. A non-voting member needs seeds.
+        votes: Whether this member votes on view changes. The quorum is a majority of the voters. A non-voting
+            member needs seeds.
         settings: Timeouts and limits; :meth:`Settings.lan` by default.
         advertise: The address that other members connect to, if it differs from ``listen``. Port 0 means the
             listening port. ``"auto"`` selects the local address that routes to the seeds; :meth:`bind` raises
@@ -114,24 +98,15 @@ class Cluster(Lifetime):
         cluster_id: The id of the only cluster to join, in hex. A replacement created with
             :meth:`force_new_cluster` is accepted too.
         cluster_name: A name that all members must share, at most 255 bytes long. A process with a different
-            name, or none, can never join, even if another service reuses an address or a seed list.
+            name, or none, can never join.
         state: The path of a state file, which persists this member's cluster, consensus votes and updates. A
-            process that restarts with the file resumes as the same member, with its last view. It is neither
-            ready nor the leader until a majority answers. If it was removed in the meantime, it rejoins the
-            same cluster, and :meth:`start` waits regardless of ``settings.join_timeout``. If most voters have
-            state files, none of those bootstraps another cluster. Changes made with :meth:`update` survive a
-            restart, unless the ``metadata`` or ``votes`` argument differs from the previous run.
-
-            When the ``async with`` block or the program ends, a member with a state file closes without
-                leaving, so the cluster survives a shutdown of all machines. To leave, call :meth:`leave`,
-                which empties the file once the other members have agreed.
-
-            Each member needs its own file, on a local disk. The file is valid only for the same address,
-                ``cluster_name`` and ``settings.k``. Never restore an older copy: the member could contradict
-                its earlier votes.
+            process that restarts with the file resumes as the same member, so it leaves only through
+            :meth:`leave`. If most voters have state files, none of those bootstraps another cluster. Each
+            member needs its own file, on a local disk. Never restore an older copy: the member could
+            contradict its earlier votes. ``docs/operations/operating.md`` describes restarts.
         leave_at_sigterm: Whether to leave the cluster on SIGTERM, unless the program handles or ignores that
-            signal. The process then terminates; see ``settings.exit_timeout``. A call that holds the GIL
-            delays both steps until it returns. If False, the process terminates immediately.
+            signal. The process then terminates; :meth:`leave` lists the timeouts. If False, the process
+            terminates immediately.
         self_check: A function without arguments that returns whether this process can do its work, or a
             :class:`SelfCheck` for custom timing. While the check fails, the member is *sick*: it keeps its
             vote, but hands off its work and is not ready, and hash rings and leader election skip it.
@@ -139,8 +114,8 @@ class Cluster(Lifetime):
         announce_age: Whether to publish the view in which this member joined, which makes it eligible for
             ``view.leader(oldest=True)``. This costs one extra view change after each join.
         share_gil: Whether the library may shorten the interpreter's switch interval while the application
-            starves the library's thread of the GIL. It never changes an interval that the application has
-            set. Passing False to one member disables this for the whole process.
+            starves the library's thread of the GIL. Passing False to one member disables this for the whole
+            process.
 
     Raises:
         EndpointError: An address is not valid.

@@ -1,9 +1,10 @@
 """Seeds from a list, DNS, Kubernetes, a file, a directory or a program, for ``Cluster(seeds=...)``.
 
 Each function here returns a provider: an async function that returns the seeds. The member calls it at the
-start, at every further attempt to join, and periodically afterwards. Names are resolved each time, and every
-address of a name is a seed. With TLS, members connect by name instead, because the certificates contain the
-names.
+start, at every further attempt to join, and up to once a second afterwards; ``docs/operations/discovery.md``
+gives the rates. Names are resolved each time, and every address of a name is a seed. With TLS certificates,
+members connect by name instead in order to verify it, unless all certificates share a ``server_name``. With a
+shared secret, they connect by address.
 
 If a provider raises an exception or times out, the member keeps using the last good result. The failure is
 logged once and counted in ``stats`` as ``seed_lookups_failed``. The timeout is five times
@@ -17,12 +18,6 @@ shorter, it raises ``BindError``. Without seeds, a member that listens on all ad
 name, which must have exactly one local address besides loopback. If that name maps to loopback, and there are
 no other seeds, the member takes the IPv4 address of the machine's only network interface (on Linux), or else
 the address of its default route.
-
-**Service meshes.** Exclude the member's port from the sidecar in both directions, and use TLS. Members must
-be able to reach each peer individually. A proxy also accepts connections for a process that has crashed, so
-the others detect the crash later. In Istio, list the port in the annotations
-``traffic.sidecar.istio.io/excludeInboundPorts`` and ``excludeOutboundPorts``. In Linkerd, use
-``config.linkerd.io/skip-inbound-ports`` and ``skip-outbound-ports``. We have not tested either mesh.
 """
 
 from __future__ import annotations
@@ -92,8 +87,9 @@ def dns(name: str, port: int) -> SeedProvider:
 
     The last rule lets an idle cluster notice that its name has moved to a new cluster, within the 20 s in
     which the new members still move by themselves. If more than four members run and only a few have the name
-    among their seeds, it may notice too late. A provider, including the query for SRV records, is called
-    about every 5 s, and less often above 20 members.
+    among their seeds, it may notice too late. A provider, including the query for SRV records, is called as
+    often as the first three rules say, so up to once a second. Only if none of them applies does a member
+    wait about 5 s between calls, or longer in a cluster of more than 20.
 
     A process recognises itself among the seeds by its short or full host name, even if that name maps to
     loopback. It never listens on more addresses than you give it.
@@ -176,14 +172,16 @@ def kubernetes(
 ) -> SeedProvider:
     """Provide the pods with these labels from the Kubernetes API. Needs the extra ``kubernetes``.
 
+    Pass it to :func:`witness`, as in ``witness(kubernetes("app=shop", 7400))``.
+    ``docs/operations/containers.md`` covers selectors, the load on the API server and its outages.
+
     A pod is listed once it has an address, ready or not, until it has ended, its grace period is over or its
     node is lost. It is not listed while its container waits for a restart. The oldest pod comes first.
 
     The pod's service account needs a Role that may ``list`` pods. Without it, the warning and the
     :class:`rapid.JoinError` contain the Role to apply.
 
-    The selector must match the pods of all releases, or each release forms its own cluster. A member logs a
-    warning if the selector has a label such as ``version``.
+    The selector must match the pods of all releases, or each release forms its own cluster.
 
     **Which pods are listed.** Kubernetes shows a lost node by setting the pod's condition ``Ready`` to false
     while ``ContainersReady`` stays true. A pod that is unready only because of a readiness gate stays listed.
@@ -196,79 +194,18 @@ def kubernetes(
     Each look-up reads the current state from the API server, so a member never gets an outdated list. The
     provider reloads rotated tokens and certificates, and pauses when the server responds with
     ``Retry-After``. It always uses the pod's service account, and ignores kubeconfig files and proxy
-    settings. It verifies the server's certificate and name as kubectl does, so it also accepts the
-    authorities of older clusters, which Python 3.13 rejects by default, and a bundle in rotation.
+    settings. It verifies the server's certificate as kubectl does.
 
-    **Other pods with the same labels.** A worker or a Job may share the labels of your service without being
-    a member. Such a pod is harmless if it refuses connections to the members' port. If a network policy drops
-    them, or a service mesh accepts and closes them, the members cannot tell it from a replica that is cut
-    off. It then keeps a new cluster from beginning work, and may keep a running cluster from resuming after
-    an outage of the API server.
-
-    Members name such a pod in their status and their log. Narrow the selector, or pass the port's name, as in
-    ``port="rapid"``, which lists only the pods that declare that port.
-
-    **A selector that splits a rollout.** If the selector differs between releases, new pods start a second
-    cluster. So a cluster with a witness searches the namespace before it begins or resumes exclusive work. It
-    probes the unlisted pods that have its own controller, image or container name. While one of them runs
-    another cluster with the same ``cluster_name``, it does no exclusive work, and its status names that pod.
-
-    The two clusters do not merge. The waiting one begins work about one ``wait`` after the other's last pod
-    has gone, and gets none of the shards' state. Until then it cannot serve sharded requests, so correct the
-    selector. The rule *Sibling* in ``docs/internals/ownership.md`` says which cluster waits.
-
-    The search needs no further permission, and has these limits:
+    **The search for other releases.** With a witness, a cluster probes the unlisted pods that have its own
+    controller, image or container name before it begins or resumes exclusive work. It waits while one of them
+    runs another cluster with the same ``cluster_name``. The search needs no further permission, and has these
+    limits:
 
     - It covers one namespace. With 500 running pods or more, it covers only those that match one of the
       selector's labels.
     - Outside its own Deployment, it misses a cluster that has no name or does not answer, as with another
       secret or a network policy. A StatefulSet, DaemonSet, Job, CloneSet or ReplicationController counts like
       a Deployment. An operator's resource does not, because its pods may have any role.
-
-    **Two services with one name.** Two installations of one program in a namespace look like two releases, so
-    only one does exclusive work. Give each its own ``cluster_name``. A running cluster cannot change its
-    name, so in that case pass ``search_namespace=False`` to ``discovery.kubernetes``, or
-    ``--no-search-namespace`` to the agent. Roll that out in both services, or the other one stops at its next
-    search.
-
-    **Many replicas.** With a witness and its default ``wait``, each member sends one request a second to the
-    API server, and each response contains all unfinished pods of the service. The load therefore grows with
-    the square of the number of replicas, and 100 would keep several of the server's cores busy. A longer
-    ``wait`` makes members ask less often. Above 30 members, allow at least one second per member, such as
-    ``wait=50`` for 50 members.
-
-    Before Kubernetes 1.31, the API server reads all pods of the namespace from etcd for each request, so
-    avoid large namespaces there.
-
-    **An outage of the API server.** With the default ``wait``, a restart of the API server stops exclusive
-    work, and so does a single 429 response with ``Retry-After: 8``. The work resumes a few seconds after the
-    server is back, if the pods' objects are unchanged. If Kubernetes has changed all of them meanwhile, for
-    example their condition ``Ready``, the work resumes after the delay of a new cluster.
-
-    To keep working through an upgrade of the control plane, choose a ``wait`` of twice the longest outage,
-    plus two minutes. An outage of five minutes needs ``wait="12m"``.
-
-    The cluster keeps working during a rollout, so deploy with the default first, and raise ``wait``
-    afterwards. Joins, rollouts and the failover from a crashed minority take no longer than before. Members
-    then ask every 10 s, and accept answers that take up to a fifth of ``wait``. The price is a slower
-    recovery:
-
-    - A new cluster begins work, as after the first deployment or the loss of all pods: after 17 s by default,
-      and after 13 minutes with ``wait="12m"``.
-    - Half of the replicas are lost simultaneously, and Kubernetes has unlisted them: work resumes after about
-      20 s by default, and after 13 minutes with ``wait="12m"``.
-    - An outage outlasts half of ``wait``, and changes all pods: work resumes 17 s after its end by default,
-      and 13 minutes after its end with ``wait="12m"``.
-
-    No ``wait`` helps a process that starts during the outage. It cannot join, so it serves no HTTP and exits
-    with ``JoinError`` until the API server is back. If these costs are too high, use durable voters.
-
-    **What is tested.** ``make kubernetes`` applies each manifest of ``deploy/kubernetes`` to the real control
-    plane of Kubernetes 1.34 and CoreDNS, with RBAC and under the restricted pod security standard. Test code
-    stands in for the scheduler, kubelet, kube-proxy, volumes and network plug-in. It runs the library in
-    Linux namespaces, with the manifest's arguments, probes, hooks and network policies. In the two
-    Deployments, only requests to a frozen or lost pod may fail. The check does **not** cover the image, a
-    container runtime, resource limits, separate machines, volume attachment, IPv6 or service meshes.
 
     Args:
         selector: The labels, or a selector as for ``kubectl get pods -l``, such as ``"app=shop"``.
@@ -415,23 +352,22 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
     Members that have lost the quorum then form a new cluster once the missing voters have been unlisted for
     ``wait``, and report :class:`rapid.VotersDropped`. This has three costs. A process can join only when it
     is listed. A member stops exclusive work if it is unlisted, or cannot query the provider, for about half
-    of ``wait``. A new cluster starts exclusive work only after ``wait``.
+    of ``wait``. A new cluster starts exclusive work only after ``wait``. ``docs/operations/containers.md``
+    says how to choose it.
 
-    Give all members the same witness and ``wait``, and pass the result directly to ``Cluster(seeds=...)``. It
-    cannot be combined with ``state`` or ``cluster_id``. Except with :func:`kubernetes`, the default
-    ``join_timeout`` of 30 s is doubled, because a DNS cache can hide a new replica for that long.
+    Give all members the same witness and ``wait``, and pass the result directly, as in
+    ``Cluster(address, seeds=witness(provider))``. It cannot be combined with ``state`` or ``cluster_id``.
+    Except with :func:`kubernetes`, the default ``join_timeout`` of 30 s is doubled, because a DNS cache can
+    hide a new replica for that long.
 
-    **Decisions.** These times are for the default ``wait`` of 14 s.
+    **If members query separate caches, ``wait`` must be more than five times the age of the oldest answer
+    that a cache may return**, or a shard can get two owners. Stacked caches add up, so that age can exceed
+    the TTL. No ``wait`` is safe if a name server keeps giving old answers.
 
-    - A new process is not listed yet. It waits before it joins. After ``join_timeout`` it raises
-      ``JoinError``.
-    - For 8 s, a member is not listed or cannot get the list. It stops exclusive work, and reports that it is
-      not ready until it is listed again.
-    - A listed replica does not answer. A new cluster, even one that an operator has forced, begins no
-      exclusive work until that replica answers, refuses connections, or has been off the list for ``wait``.
-      With ``discovery.kubernetes``, a new process does not found a cluster either.
-    - Some look-ups fail. Running work continues, but a new cluster restarts its ``wait``. If the previous
-      look-up succeeded, one that fails quickly is retried up to three times before it counts as failed.
+    If a listed replica does not answer, a new cluster begins no exclusive work, even if an operator has
+    forced it. It waits until that replica answers, refuses connections, or has been unlisted for ``wait``.
+    With :func:`kubernetes`, a new process does not found a cluster either. A look-up that fails despite
+    retries restarts a new cluster's ``wait``.
 
     If the cluster contains a durable voter, members with a witness keep waiting for it when it is missing,
     because it may return with its state.
@@ -450,49 +386,13 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
       the member or refuse connections. If a firewall drops the packets, the address counts as a replica that
       does not answer.
 
-    **DNS as the witness.** DNS stops listing a pod when it begins to terminate, so its member should leave
-    within half of ``wait``, or its shards become idle. Cached answers delay each join and each recovery, so
-    the default ``join_timeout`` is doubled.
-
-    Members that ask different caches can also see different lists at the same moment. A shard can then get
-    two owners, unless ``wait`` is more than five times the age of the oldest answer that a cache may return.
-    Look up ``ttl`` and ``cache`` with ``kubectl -n kube-system get configmap coredns -o yaml``, and choose:
-
-    | name service | oldest answer | ``wait`` |
-    |---|---|---|
-    | no cache, or a single cache for all pods | the same for all members | the default |
-    | several CoreDNS replicas, with a ``ttl`` of 5 or less, or none | 5 s | 35 s |
-    | the same behind NodeLocal DNSCache | 10 s | 60 s |
-    | several CoreDNS replicas, with ``ttl 30`` and ``cache 30`` | 30 s | 160 s |
-    | the same behind NodeLocal DNSCache | 35 s | 185 s |
-
-    ``deploy/kubernetes/deployment-dns.yaml`` sets ``wait`` to 185 s, so a new cluster begins exclusive work
-    after four to five minutes.
-
-    **No ``wait`` is safe if a name server keeps giving old answers.** A cache with ``serve_stale`` does that.
-    So does any CoreDNS replica that loses its connection to the API server: it stays ready, and answers from
-    the last state that it saw. If such a replica is cut off together with some of your pods, both sides of
-    the partition can work on the same shard. ``discovery.kubernetes`` does not have this risk.
-
-    By default, CoreDNS caches an answer for at least 5 s, even if the answer is about to expire. A second
-    cache, such as NodeLocal DNSCache, therefore makes the oldest answer 5 s older. If the first cache has the
-    option ``keepttl``, the oldest answer is instead as old as the cache lifetimes of both added together.
-
-    A member that notices outdated answers logs ``the witness lags behind``, and suggests a ``wait``. Only a
-    join can reveal outdated answers, so ``wait`` may be too short even without this warning.
-
-    **What is tested.** Simulated Deployments of 1 to 10 replicas must recover from faults without help, and
-    no shard may ever have two owners. Work must resume within 30 s after the platform gives up on a host, or
-    later with a cache or a longer ``wait``.
-
     Args:
         provider: Lists the advertised address of each replica. Each member calls it 14 times during ``wait``,
             and up to once a second while it joins or its listing is about to expire. :func:`kubernetes` is
             called at least every 10 s.
         wait: How long a voter must be unlisted before it is dropped. The default is seven leases or 14 probe
             intervals, whichever is longer: 14 s. It must be at least four leases and eight probe intervals.
-            If members query separate caches, use more than five times the caches' TTL. Work continues through
-            an outage of the provider of up to half of ``wait``.
+            Caches need a longer one, as stated above.
 
     Raises:
         SettingsError: An argument is not valid.

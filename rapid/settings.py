@@ -58,7 +58,8 @@ class _Arguments(TypedDict, total=False):
 class Settings:
     """Timeouts and limits for failure detection, consensus, joining and leaving.
 
-    Durations are in seconds. You can also pass a ``timedelta``, or a string such as ``"500ms"``.
+    Durations are in seconds. You can also pass a ``timedelta``, or a string, as in
+    ``Settings(probe_timeout="500ms")``. ``docs/operations/timing.md`` says how to choose the values.
 
     ``k``, ``h``, ``l`` and ``message_limit`` must be the same on all members. So must ``lease``, except
     during a rollout. **Unless the voters have state files, exclusive work also needs the same
@@ -72,72 +73,10 @@ class Settings:
     doubled for a witness other than Kubernetes, unless you set it.
 
     Changing ``k``, ``h``, ``l`` or ``message_limit`` requires a new cluster. Other settings can change in a
-    rolling restart, but shortening ``lease`` needs the extra steps in the guide to shards.
+    rolling restart, the probe settings at the risk described above. Shortening ``lease`` needs the extra
+    steps in ``docs/guides/leaders-and-shards.md``.
 
     **K, H and L** must satisfy 1 ≤ L ≤ H ≤ K ≤ 32, so a K below 9 needs a lower H too.
-
-    - With a higher K, more observers may be faulty, but members send more probes.
-    - With a wider gap between H and L, members more often propose the same change and agree in one round, but
-      more changes wait for further reports.
-    - With a higher L, more bad links are ignored, but a member stays although several observers cannot reach
-      it.
-
-    **Long calls.** Give all members the same ``busy_timeout``. A member sends its value to its observers when
-    they connect, so an observer that first connects during the call knows only its own value. A busy member
-    delays the joiners that it observes, which in a small cluster may be all of them. A ``health_check`` still
-    has to pass. A proxy that terminates HTTP/2 may answer for a frozen process, which then stays in the view
-    for ``busy_timeout``.
-
-    This table gives the range per run for long calls, with three high-priority processes on two shared cores:
-
-    | calls | settings | removals | interruptions |
-    |---|---|---|---|
-    | 0.5 s each, in one process or in all three | defaults | 0 | 0 |
-    | 1 s each, in one process | defaults | 1 to 3 | 1 to 3 |
-    | the same | ``probe_timeout=1.2, probe_interval=1.2, lease=10`` | 0 | 0 |
-    | one of 3 s | defaults | 0 | 0 to 1 |
-    | the same | ``lease=9`` | 0 | 0 |
-
-    The first row is ``python -m benchmarks.busy --systems rapid --loads long --seconds 60 --runs 3 --call 0.5
-    --pause 0.1``; add ``--busy`` and ``--settings`` for the others.
-
-    **Sharing the GIL.** The counter ``gil_wait_milliseconds`` estimates how long the library's thread waits
-    for the GIL. After a wait of 50 ms the thread counts as *starved*, until it has mostly found the GIL free
-    for 10 s. Meanwhile it keeps the GIL in system calls that cannot block, gives its timers up to 3 ms of
-    slack, and may shorten the switch interval to 0.25 ms. ``rapid/_member/runtime/gil/`` explains why these
-    measures work.
-
-    At other times, the thread's timers have 0.5 ms of slack. That shortens its first wait if dozens of
-    threads begin to compute in the same instant.
-
-    Only a thread that holds the GIL can shorten the interval. An event loop with exclusive work yields when a
-    renewal is overdue, but a plain thread does not. If a single thread goes from idle to computing in steps
-    of 0.5 to 5 ms, with only instant system calls between them, the first wait can cost a lease.
-
-    The library restores the switch interval afterwards, and in a forked child. It does not change an interval
-    that you have set with ``sys.setswitchinterval()``, and ``Cluster(share_gil=False)`` forbids any change.
-    In both cases, an event loop that is never idle can get the member evicted. To prevent that, set the
-    interval to half the time that your tasks usually run between two ``await``s. Outside Linux, the library
-    neither measures nor shortens its waits for the GIL.
-
-    **Slow disks.** A member with ``state`` writes its file before it sends a vote and before it uses a new
-    view. During a write, its process answers no probes and renews no lease. Each write calls ``fsync`` four
-    times, so a slow disk interrupts exclusive work at each view change:
-
-    | ``lease`` | longest measured ``fsync`` without an interruption | shortest with one |
-    |---|---|---|
-    | 2 s, the default | 60 ms | 75 ms |
-    | 4 s | 100 ms | 125 ms |
-    | 8 s | 150 ms | 200 ms |
-    | 16 s | 200 ms | 250 ms |
-
-    Do not put a voter on a slower disk: at 500 ms, even ``Settings.wan(lease=20)`` interrupted the work.
-    These figures come from virtual time: three and five voters with equally slow disks, two runs each, and a
-    minute with shards, a tick every 8 s, a join and a leave. To repeat them, run ``python -m
-    tests.virtual.diagnosis.slow_disk --lease 4 --fsyncs 0.1 0.125``.
-
-    A write is *slow* if it takes a tenth of the lease or a ``probe_timeout``, and at least 0.25 s. The member
-    logs it afterwards. The other members see only late answers, and may log ``the network is degraded``.
 
     Raises:
         SettingsError: A value is out of range; the error names the field.

@@ -44,6 +44,9 @@ class View:
     pair serves as a fencing token (:attr:`token`). All members that have the same view see the same
     ``members``, in the same order. They therefore get the same results from :meth:`leader` and :meth:`ring`.
     Both methods skip members that fail their self-check (:attr:`Member.sick`).
+
+    Views, changes and the status are dataclasses, so ``json.dumps(dataclasses.asdict(view), default=str)``
+    works. FastAPI's encoder needs ``custom_encoder={rapid.NodeId: str}``.
     """
 
     cluster_id: str

@@ -77,11 +77,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     A published message reaches each listener, this member included, **at most once and in its sender's
     order**. Nothing is stored. If a listener may have missed a message, its ``missed`` is called, after the
-    sender's earlier messages and before its later ones.
-
-    A sender retransmits its messages until the listener confirms them. A connection that breaks and recovers
-    therefore loses nothing, provided that both members stay in the view and the sender's queue does not
-    overflow.
+    sender's earlier messages and before its later ones. ``docs/guides/messages.md`` covers caches, limits and
+    costs.
 
     **When missed is called.** To notice a sender that is cut off, each listener polls a few other members,
     its *neighbours*. Polls are rate-limited, so with more than 60 members ``missed`` may come later than this
@@ -105,20 +102,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     After a member that is permanently cut off has been removed, listeners are not told about its later
     messages.
 
-    **A second cluster.** Messages never leave their cluster. A new web worker founds a second cluster if the
-    shared directory has just been emptied, or if all other workers are suspended. When the two clusters
-    merge, listeners on both sides call ``missed``. If the new worker exits before the merge, the others never
-    learn that they missed its messages.
-
     **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
-    Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s. A leaving
-    member also tells the listeners how many messages it has published, so that they need not call ``missed``.
+    Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s.
 
-    **Costs.** A sender opens a connection to each listener, but keeps only one copy of a large payload in
-    memory. Unused connections close within 60 s. An idle listener keeps 8 connections open and sends 0.9
-    polls per second, whether the cluster has 30 members or 100 (``python -m benchmarks.calls.idle_messages``,
-    in virtual time). For speed, one sender's messages may share a task, so a late cancellation of that task
-    fails the message that is then running.
+    One sender's messages may share a task, so a late cancellation of that task fails the message that is then
+    running.
 
     Args:
         cluster: The member, which must have started when the context is entered.
@@ -128,9 +116,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             concurrently. Its result, bytes or None, is the response to a call. Without a handler, this member
             only sends.
         missed: A function without arguments, async or plain, that is called whenever messages may have been
-            missed: when messages were lost, ``handle`` raised an exception for a message, a member is
-            unresponsive, a member is gone without confirming that it sent everything, or two clusters merge.
-            It is also called when this member is evicted, loses the quorum or is closed.
+            missed.
         queue_limit: The maximum number of bytes queued for sending. The same limit applies to the bytes
             queued for ``handle``. Each message counts 128 bytes more than its payload. Beyond the limit the
             oldest are dropped.

@@ -55,22 +55,13 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     At each scheduled time (a *tick*), one of the members that have entered the context calls
     ``job(tick, token)``, as exclusive work. Ticks run one at a time and in order, even after a failover or
     when a job outlasts its period. The members agree on each tick before it starts, which costs one view
-    change, and a second one with ``at_least_once``.
+    change, and a second one with ``at_least_once``. ``docs/guides/run-once.md`` covers failover, slow jobs,
+    renaming and wrong clocks.
 
     If a job raises an exception, it is logged and counted as ``ticks_failed``, and the tick is not retried.
-    For exactly-once effects, use ``at_least_once`` with an idempotent job.
+    A job is cancelled if its owner loses the lease.
 
     A duration is a number of seconds, a ``timedelta``, or text such as ``"5m"``.
-
-    **The record.** The owner stores each tick in a record under the schedule's ``name``, and the next owner
-    continues with the following tick. Schedules that are due at the same instant share one view change. At
-    each view change, all members recompute the owners of their shards, and voters with state files write to
-    disk. Resetting and deleting a record need a quorum. Neither stops a job that hangs, so pass a
-    ``timeout``, or stop the member that runs the job.
-
-    **Slow jobs.** A job that delays the next tick by a minute, or by ``max_lateness`` if that is shorter, is
-    reported as hung, but the member stays ready. A job is cancelled if it exceeds ``timeout`` or
-    ``handoff_timeout``, or if the owner loses its lease. A job on a thread must check its ``stop`` event.
 
     **Cron syntax.** An expression may contain names of days and months, ``?``, ``@daily``, a ``CRON_TZ=``
     prefix and a comment. ``timezone`` also accepts an offset such as ``"+02:00"``. A step counts from the
@@ -78,25 +69,6 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 
     **Daylight saving time.** As in Debian's cron, a job with a fixed time runs once. If the clock skips that
     time, the job runs right after the jump. A job with ``*`` in the minute or hour keeps its usual intervals.
-
-    **Changing or renaming a job.** A new ``every`` or ``cron`` takes effect at its first tick after an
-    updated member has become the owner. While members differ only in the timing, the owner's timing applies.
-
-    Across members, a job is identified by its function's module and qualified name, and two jobs with one
-    ``name`` compete for one record. The schedule keeps running the job that its record names, as long as a
-    reachable, eligible member has that job. Members with a different job do not run it, and log a warning.
-    With an explicit ``name``, you can therefore rename the function in a rolling deployment. The new function
-    takes over when the last old member has gone.
-
-    **Wrong clocks.** The owner's wall clock decides when a tick is due, so one wrong clock could skip hours
-    of ticks. The owner therefore asks up to four other members of the schedule for their time. If a majority,
-    counting the owner and those that answer, is more than 5 s ahead or more than 5 s behind, the owner logs a
-    warning and uses that majority's time.
-
-    This cannot help with only one or two members, or if all clocks are wrong. The record may then name a tick
-    in the future. Once the clocks are corrected, the schedule continues with the next tick that has never
-    been started, because it never repeats one. If you set the clocks back by an hour during which the job
-    ran, the schedule waits for an hour unless you reset it.
 
     Args:
         cluster: The member, which must have started when the context is entered.

@@ -27,61 +27,29 @@ COUNT_LIMIT = 1_000_000
 
 
 class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with rapid.shards(...)
-    """Run functions for each shard that this member owns: ``async with rapid.shards(...) as block:``.
+    """Run functions for each shard that this member owns: ``async with rapid.shards(cluster, 8, run):``.
 
     Each view assigns each shard to one of the members that have entered this context manager with the same
     ``name``. The owner calls ``restore``, then runs ``run`` and answers calls with ``handle``. **Each shard
-    runs on at most one member**, even when a member is partitioned, paused or slow, provided that the
-    functions end when they are cancelled and that clocks run at most 10 % fast or slow.
+    runs on at most one member**, even when a member is partitioned, paused or slow, provided that there is
+    only one cluster, the functions end when they are cancelled, and clocks run at most 10 % fast or slow.
+    ``docs/guides/leaders-and-shards.md`` has all conditions and limits.
 
-    In a planned hand-off (a member joins, leaves or exits the context), the owner finishes the calls in
-    flight, awaits ``drain``, cancels ``run``, awaits ``save`` and sends the state to the next owner. If a
-    member fails, its shards restart elsewhere, without state, 1.1 times ``settings.lease`` after its removal.
-    A member that cannot reach a majority cancels all functions before other members take over.
+    In a planned hand-off, the owner finishes the calls in flight, awaits ``drain``, cancels ``run``, awaits
+    ``save`` and sends the state to the next owner. If a member fails, its shards restart elsewhere, without
+    state, 1.1 times ``settings.lease`` after its removal. A member that cannot reach a majority cancels all
+    functions before other members take over.
 
-    All members must pass the same ``ring``, except for its ``identity``. If ``identity`` differs, only the
-    largest group of members that agree gets shards. A context with neither ``run`` nor ``handle`` owns no
-    shards: it only looks up and calls their owners.
-
-    **When state is lost.** ``restore`` receives None if either member fails, if the old owner is evicted or
-    loses the quorum, if no next owner accepts the state in time, or if ``save`` raises, times out or returns
-    over 64 MiB. A reloading server may stop its old processes before the new ones can receive the state.
-    ``successor_timeout`` makes the last owner wait for them, and calls wait too.
-
-    **Draining.** Leaving the cluster or exiting the context waits for a shard's calls and ``drain``, but
-    other shards move independently. ``drain`` is not called after an eviction or the loss of the quorum,
-    because the member can no longer renew its lease. In a context without ``handle``, it is skipped if
-    ``run`` has already returned. :class:`Lease` describes how functions and their tasks are cancelled.
-
-    **Calls.** To bound memory use, each context limits its unfinished calls. One caller may have 1,024 calls
-    or 128 MiB pending at one owner, and an owner accepts 4,096 calls or 256 MiB in total. The owner also
-    reserves memory for responses, whose size it estimates from earlier ones, and delays new handlers while
-    128 MiB are reserved. The caller gets :class:`OutcomeUnknown` if a response still does not fit, or if the
-    handler finishes after the lease has expired. Handlers and ``drain`` functions may call other shards: a
-    moving shard delays only new requests, and still serves these nested calls.
-
-    **Choosing owners.** If members pass different lists of shards, a warning names them. With numbered shards
-    or ``even=True``, they would also compute different owners, so only the largest group with the same list
-    gets shards. In a ring with ``identity``, a member that is sick or has the weight 0 gives way to another
-    with the same name. ``move_after`` moves at most 64 shards per member and context.
-
-    **Placement functions.** Work may pause if a placement function takes longer than half the lease duration.
-    If a newer view arrives after the function has failed or run for ``hung_after`` seconds, the member gives
-    up on the older view. It then drains its shards, and keeps their state for their owners in the newer view.
-
-    **Many contexts.** A member can have 1,000 contexts open. It announces each in its metadata, and entering
-    one raises :class:`MetadataError` if the announcements would exceed 32 KiB. Contexts that are entered at
-    the same time share one view change. An exiting context normally keeps working until a view has chosen the
-    next owners. With more than eight contexts open, a context without ``save`` does not wait, so its shards
-    pause briefly. Contexts with ``save`` exit one after the other, each with its own view change. To move all
-    their shards in one view change, call ``cluster.leave()`` first.
+    All members must pass the same ``ring``, except for its ``identity``. A context with neither ``run`` nor
+    ``handle`` owns no shards: it only looks up and calls their owners.
 
     Args:
         cluster: The member, which must have started when the context is entered.
         names: The shard names: strings, bytes, integers or tuples of these. A number n means shards 0 to n -
             1. For custom placement, pass an async function that takes a view and returns each shard's owner,
             such as ``{"orders-1": "10.0.0.5:7400"}``. It must return the same result on all members for the
-            same view. Until it returns, each member keeps its shards while its lease is valid.
+            same view. Until it returns, each member keeps its shards, but work may pause after half the lease
+            duration. If it fails or hangs, the shards are drained at the next view, and keep their state.
         run: ``async def run(shard, token)`` does the work of a shard. ``token`` is the fencing token of the
             newest view when ``run`` starts. If ``run`` returns, it is called again only after the member has
             lost and regained either the shard or the quorum.
@@ -91,7 +59,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             weights, and moves more shards when the membership changes.
         handle: ``async def handle(shard, payload: bytes, token) -> bytes`` answers :meth:`call`. Calls run
             concurrently, even for the same shard.
-        drain: ``async def drain(shard, token)`` finishes pending work while ``run`` still runs.
+        drain: ``async def drain(shard, token)`` finishes pending work while ``run`` still runs. Without
+            ``handle``, it is skipped if ``run`` has returned.
         save: ``async def save(shard) -> bytes`` returns the state for the next owner: at most 64 MiB.
         restore: ``async def restore(shard, state: bytes | None)`` runs before ``run`` and any call. The state
             comes from the immediately preceding owner's ``save``, or is None. **The state is not durable**:
@@ -109,12 +78,11 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         move_when_hung: Whether a hang also moves the shards to other members. The code that blocks the loop
             cannot be cancelled, so it may overlap with the next owner.
         successor_timeout: Seconds for which the last owner of a shard keeps its saved state, waiting for
-            another member to enter the context. Set it to keep state through a reload. By default the owner
-            waits 1 s, and only if other members stay in the cluster.
+            another member to enter the context. By default the owner waits 1 s, and only if other members
+            stay in the cluster.
         cancel_tasks: Whether to cancel all tasks started by your functions when the lease expires or the
             shard moves, including tasks that their timers create later. By default only the tasks that they
-            await, as in a task group, are cancelled. Other tasks keep running, because they may serve the
-            whole process, like those of a connection pool.
+            await are cancelled; see :class:`Lease`.
 
     Raises:
         SettingsError: An argument is not valid.

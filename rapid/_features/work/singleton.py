@@ -58,37 +58,21 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
     While this member is the leader of its newest view, the context manager runs ``run(token)`` as a task. The
     task is cancelled as soon as leadership is in doubt: when another member becomes the leader, or when this
     member is evicted, leaves, is closed, moves to another cluster, misses views or loses its quorum. ``run``
-    is called again when the member regains leadership. If ``run`` returns, it is not called again until the
-    member has lost and regained leadership.
+    is called again each time the member regains leadership. If ``run`` returns, it is not restarted before
+    then.
 
     **Without ``exclusive``, the function may run on two members for a while.** A partitioned leader does not
     know that it was replaced; only a resource that checks the token rejects its writes. With
     ``exclusive=True`` it runs on at most one member, chosen among those that have entered the context, and it
     can take calls and hand off state like one shard of :class:`rapid.shards`. Use :meth:`owner` to find that
-    member.
+    member, which need not be the cluster's leader. ``docs/guides/leaders-and-shards.md`` has the conditions.
 
     Within one process, two calls of ``run`` never overlap. If a change cancels ``run``, the iterators and
     subscribers of ``cluster`` receive that change only after ``run`` has finished, or after ``grace``
-    seconds, so that they can rely on the work having stopped. They do not wait for a hand-off, and
-    ``cluster.view`` does not wait at all.
+    seconds. They do not wait for a hand-off, and ``cluster.view`` does not wait at all.
 
-    **Choosing between the two kinds.** Without ``exclusive``, failover is faster by one lease duration.
-    However, two leaders may overlap for milliseconds at any change of leader, and for seconds if the old
-    leader is cut off or suspended. The exit of such a singleton waits until an async job has ended, and at
-    most twice ``grace`` plus 30 s for a job on a thread. The owner of an exclusive singleton need not be the
-    cluster's leader. The job must not call ``cluster.leave()``, because leaving waits for the job to finish.
-
-    **The oldest member.** For ``oldest``, a member's age is the version of the view in which it joined, so
-    clocks play no part. ``announce_age=True`` publishes it under the metadata key ``rapid.joined``.
-
-    - A member that restarts, returns after an eviction or moves to another cluster is the youngest.
-    - An older member takes the lead when it becomes eligible, for example when it recovers from being sick.
-    - The hash decides among members that joined in the same view. Until its announcement is agreed, a joiner
-      ranks last. So if all eligible members have only just joined, the lead may still change among them.
-
-    **Migrating from kazoo or python-etcd3.** Replace ``Election`` with an exclusive singleton, ``Lock`` with
-    :class:`rapid.locks`, and ``SetPartitioner`` with :class:`rapid.shards`. You need no session listener or
-    ``refresh()``.
+    ``run`` must not call ``cluster.leave()``, which waits for it. Without ``exclusive``, the exit of the
+    context waits until ``run`` has ended, or at most twice ``grace`` plus 30 s for a job on a thread.
 
     Args:
         cluster: The member, which must have started when the context is entered.
@@ -98,9 +82,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         where: Only members for which this returns True are eligible.
         name: The name of the election. Each name has its own leader.
         stop_on_quorum_lost: Whether ``run`` is cancelled when the quorum is lost.
-        retry: Seconds before ``run`` is called again after an exception, which is logged. The pause doubles
-            with each failure, up to 32 times this value. With None, the exception cancels the context and is
-            raised from it.
+        retry: Seconds before ``run`` is called again after an exception, as for :class:`rapid.shards`.
         grace: Seconds that ``run`` may take to end once it is cancelled. With ``exclusive`` it has until the
             lease ends.
         exclusive: Whether to guarantee that ``run`` runs on at most one member. If the leader fails, the next
@@ -118,7 +100,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         move_when_hung: Whether such a hang also moves the work to another member.
         successor_timeout: Seconds to keep saved state while no other member has entered the context.
         cancel_tasks: Whether to also cancel background tasks started by your functions when the lease expires
-            or the singleton moves, including tasks that their timers create later.
+            or the singleton moves.
         oldest: Whether the leader is the eligible member that joined first, so that no new member displaces
             it. Entering the context announces this member's age. With ``exclusive``, members may differ in
             this option, as in a rollout: only the larger group is eligible, and on a tie the one without

@@ -26,13 +26,12 @@ class Lease:
 
     Each shard and exclusive singleton has its own lease, which ``cluster.lease`` returns inside that work.
     The lease expires before another member may start the same work, and the library cancels the work in time.
-    Check the lease yourself before a step that cannot be undone, and in threads, which cannot be cancelled.
+    Call ``lease.check()`` before a step that cannot be undone, and in threads, which cannot be cancelled.
+    ``docs/guides/fencing.md`` shows how to write such work.
 
     Elsewhere ``cluster.lease`` is the member's lease. It is renewed while there is exclusive work, and inside
     ``with cluster.lease:``. A valid lease means that a majority has just confirmed this member's view, so a
-    service can use it to stop answering when it is cut off.
-
-    For that purpose, keep ``with cluster.lease:`` open for a long time.
+    service can use it to stop answering when it is cut off. For that purpose, keep the block open.
 
     **Delays that an owner survives.** An owner keeps its work through a pause, when a minority of the voters
     fails, and when the view changes while a voter is unresponsive, unless failure detection removes the owner
@@ -40,71 +39,34 @@ class Lease:
     duration, or 20 % while the voters are so busy that requests queue up. A renewal takes two round trips,
     and 1 ms for each member.
 
-    **A member that gets no lease.** A member can answer every probe and still get no lease, for example when
-    a firewall blocks its outgoing connections. Its shards would then run nowhere. Its observers therefore
-    verify that they can get a lease themselves, and then remove the member with the reason ``"starved"``. Its
-    shards, singletons and role as lock server move within 25 s: the sum of ``quorum_timeout``, nine probe
-    intervals and three lease durations. The member rejoins when it can connect again.
-
-    This removal requires that the other members form a quorum and that the observers are not overloaded. If
-    no member can get a lease, none is removed. A member also stays if it can renew its lease over existing
-    connections, but cannot open new ones for calls and locks.
-
     **Cancelled code.** If the lease is not renewed, the library cancels the work when a tenth of the lease
-    remains. ``asyncio.wait_for`` in Python 3.11 loses a cancellation that arrives at the same time as the
-    result. After the lease has expired, the library treats your code as follows:
+    remains. After the lease has expired:
 
-    - Code that awaits something in the ``finally``, ``except`` or ``async with`` that handles the
-      cancellation may finish this clean-up, whether it is shielded or not, and also in a greenlet, as
-      SQLAlchemy's is.
-    - Code that swallows the cancellation and continues is cancelled again at the next ``await``, until it
-      ends.
-    - Code that swallows two cancellations, as a retry loop does, is cancelled at every ``await``, even inside
-      an exception handler.
-    - A loop that catches ``BaseException`` and never awaits inside its ``except`` clause can only be
-      reported, and not stopped. After each cancellation, it runs until its next ``await``.
+    - The ``finally``, ``except`` or ``async with`` that handles the cancellation may finish its clean-up.
+    - Code that swallows the cancellation is cancelled again at the next ``await``. After it has swallowed
+      two, it is cancelled even inside an exception handler.
+    - A loop that catches ``BaseException`` and never awaits inside its ``except`` clause is reported, but
+      cannot be stopped.
 
     In a hand-off or at the exit of a context, the old owner waits for cancelled work at most 30 s longer than
-    it may keep the shard. With the defaults, that is 32 s in all, or about 52 s with ``save``. It then logs
-    each remaining task, and continues. The task may still only clean up. After a late renewal, ``run``
+    it may keep the shard. It then logs each remaining task, and continues. After a late renewal, ``run``
     restarts only when its previous call has finished, however long that takes.
 
     If you cancel a task again while it is exiting a context, the exit may return before the work has cleaned
     up. The member's next context with that name waits for the clean-up, for at most one lease duration.
 
-    **Overruns.** An overrun is work that is still running after its lease has expired. The usual causes are
-    slow clean-up, a swallowed cancellation, blocking code and threads. The library logs each overrun as an
-    error, and counts it in ``exclusive_overruns``. A process that resumes after a suspension has a tenth of
-    the lease duration to clean up before an overrun is counted, although the next owner may already be
-    running. A lock's body that outlasts the lease counts even after a suspension.
+    **Tasks.** A hand-off or the release of a lock waits for the tasks that are cancelled along with your
+    function. While the function cleans up after losing the lease, its other tasks are paused, for at most one
+    lease duration.
 
-    **Tasks.** Cancellation reaches a task through ``await``, ``gather()``, an asyncio or anyio task group, or
-    your own call of ``task.cancel()``. A hand-off or the release of a lock waits for these tasks. It does not
-    reach the tasks of ``asyncio.wait``, ``as_completed`` and ``shield``, or those left running when
-    ``gather()`` raises.
-
-    The library recognises your function's tasks by their inherited context variables. This includes tasks
-    that are created indirectly, for example by a server that the function has started, or from a thread of
-    ``asyncio.to_thread``. ``run_in_executor`` and ``threading.Thread`` do not copy context variables, unless
-    you wrap the target in ``copy_context().run``. The lease is not checked for plain event loop callbacks.
-    uvloop and any task factory work, including an eager one.
-
-    Once the lease has expired, cancelled tasks may only clean up, even inside a shielded anyio scope. While
-    your function cleans up after losing the lease, the library pauses its other tasks. A clean-up that needs
-    a result from a paused task must wait, so wait for a thread through its future rather than through a task.
-    After at most one lease duration the tasks resume, even in a task group whose body is still cleaning up.
-
-    **Stray tasks.** A task that outlives your function is a stray task, and so is a task that the finished
-    function's timers, sockets or threads create later. The library logs the line that created it. It keeps
-    running, because it may serve the whole process, like a client library's background task. Start such a
-    task or scheduler outside your function, or in a new ``contextvars.Context()``.
+    The library recognises your function's tasks by their inherited context variables, even if a server or
+    ``asyncio.to_thread`` has created them. ``run_in_executor`` and ``threading.Thread`` do not copy context
+    variables, unless you wrap the target in ``copy_context().run``. The lease is not checked for plain event
+    loop callbacks.
 
     ``cancel_tasks=True`` cancels the remaining tasks when the lease is lost, or in a hand-off after ``save``
-    and before the next owner starts. Your clean-up must then not depend on them. Timers, servers and threads
-    still keep running. Later tasks are cancelled before they start, even if the member is the owner again,
-    and the first causes a warning. In a planned move, your ``finally`` clause runs before this cancellation.
-    If it needs a lock that a remaining task holds, it must first cancel that task, as
-    ``scheduler.shutdown(wait=False)`` does.
+    and before the next owner starts. Timers, servers and threads keep running, but their later tasks are
+    cancelled before they start, even if the member is the owner again.
     """
 
     def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:
