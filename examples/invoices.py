@@ -7,6 +7,7 @@ Start three replicas, each with its own ``LISTEN`` and ``--port``::
     curl -X PUT "localhost:8000/customers/7/invoices/$(uuidgen)?cents=1200"
 
 A request may be repeated with the same id, on any replica, and always gets the same number.
+The service needs ``asyncpg>=0.32``. Behind PgBouncer, it needs session mode.
 """
 
 import asyncio
@@ -39,9 +40,13 @@ ADVANCE = "UPDATE customers SET fence = fence + 1, last = $1 WHERE id = $2 AND f
 INSERT = "INSERT INTO invoices VALUES ($1, $2, $3, $4)"
 
 
+async def set_timeouts(db: asyncpg.Connection) -> None:
+    # PgBouncer would refuse these as server_settings
+    await db.execute("SET idle_in_transaction_session_timeout = '5s'; SET statement_timeout = '3s'")
+
+
 def create_pool(url: str) -> asyncpg.Pool:
-    limits = {"idle_in_transaction_session_timeout": "5s", "statement_timeout": "3s"}
-    return asyncpg.create_pool(url, min_size=1, max_size=10, command_timeout=4, server_settings=limits)
+    return asyncpg.create_pool(url, min_size=1, max_size=10, command_timeout=4, setup=set_timeouts)
 
 
 class Shard:
