@@ -114,6 +114,7 @@ include $(HERE)scripts/rare.mk
 
 # A PYTHON that the caller names replaces an environment of another interpreter.
 IDENTIFY := -c 'import os, sys; print(os.path.realpath(sys.base_prefix), sys.version)' 2>/dev/null
+CLEAR :=
 ifneq ($(origin PYTHON),file)
 ifneq ($(wildcard $(VENV)/pyvenv.cfg),)
 ifneq ($(shell $(PYTHON) $(IDENTIFY)),$(shell $(BIN)/python $(IDENTIFY)))
