@@ -7,6 +7,7 @@ import platform
 import sys
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -77,8 +78,10 @@ def measure(name: str, groups: Iterable[int], *, memory: bool = False) -> Moment
         group = int(fields[2])
         if group in wanted:
             found.setdefault(group, []).append(int(entry))
-            user[group] = user.get(group, 0.0) + _seconds(int(fields[11]))
-            system[group] = system.get(group, 0.0) + _seconds(int(fields[12]))
+            in_user, in_system = _seconds(int(fields[11])), _seconds(int(fields[12]))
+            # /proc rounds down to 10 ms, so the remainder comes from the process's clock, as user time
+            user[group] = user.get(group, 0.0) + max(in_user, _read_cpu_clock(int(entry)) - in_system)
+            system[group] = system.get(group, 0.0) + in_system
     at = time.time()
     usage = {}
     for group, processes in found.items():
@@ -114,6 +117,14 @@ def processor_name() -> str:
         if name.strip() == "model name":
             return value.strip()
     return platform.machine()
+
+
+def _read_cpu_clock(process: int) -> float:
+    """Return the exact CPU seconds of all threads of a process, or 0 if it has exited."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            return time.clock_gettime(~process << 3 | 2)  # clock_getcpuclockid(3), which Python lacks
+    return 0.0
 
 
 def _seconds(ticks: int) -> float:

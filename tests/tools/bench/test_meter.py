@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 import sys
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -112,3 +114,25 @@ def test_a_peer_that_cannot_be_built_is_reported_with_the_reason(
     monkeypatch.setattr(Peer, "build_command", lambda self: ["sh", "-c", script])
     with Progress(1) as progress:
         assert build([named("memberlist")], progress) == {"memberlist": problem}
+
+
+def test_the_meter_agrees_with_a_process_on_its_cpu_time_within_a_millisecond() -> None:
+    program = """
+import os, signal, time
+for _ in range(5):
+    end = time.process_time() + 0.002
+    while time.process_time() < end: pass
+    os.write(1, b"%f\\n" % time.process_time())
+    os.kill(os.getpid(), signal.SIGSTOP)
+os.write(1, b"%f\\n" % time.process_time())
+"""
+    command, measured = [sys.executable, "-c", program], []
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as child:
+        for _ in range(5):
+            os.waitpid(child.pid, os.WUNTRACED)
+            used = measure("now", [child.pid]).usage[child.pid]
+            measured.append(used.user + used.system)
+            child.send_signal(signal.SIGCONT)
+        stated = list(map(float, child.communicate()[0].split()))
+    for (before, after), seconds in zip(pairwise(stated), measured, strict=True):
+        assert before - 0.0005 <= seconds <= after + 0.0005
