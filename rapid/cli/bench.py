@@ -58,6 +58,7 @@ changing them. A suffix other than .csv or .json needs --format. The columns:
   and the machine.
 - seed, platform: the seed of the random choices, and the operating system.
   They get the prefix run_ if a script uses the same name.
+- seeds, encrypt: the values of --seeds and --encrypt, if any run used one.
 
 If experiments share a cluster, each result's name begins with its experiment,
 as in crash_cpu_seconds. The columns outcome and disturbed then describe the

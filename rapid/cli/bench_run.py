@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from importlib.util import find_spec
 from pathlib import Path
 
 from rapid._base.system.processes import allow_all_descriptors
@@ -21,6 +22,7 @@ from rapid._tools.bench.checkout import ROOT, find_other_checkout, is_checkout
 from rapid._tools.bench.commit import Export, export
 from rapid._tools.bench.environment import LOG_LEVEL, list_ignored
 from rapid._tools.bench.experiments import ANY_LAYOUT, COLD, EXPERIMENTS, FORMING, GROUPS
+from rapid._tools.bench.joining import ALL, WITNESS, Joining
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.machine import Machine, read_machine
 from rapid._tools.bench.matrix import PAUSES, Matrix
@@ -93,6 +95,16 @@ def configure(parser: argparse.ArgumentParser) -> None:
         metavar="NAME,...",
         help=f"all, or some of {', '.join(peer.name for peer in PEERS)} (rapid)",
     )
+    add(
+        "--seeds",
+        type=_seeds,
+        default=1,
+        metavar="N|all|witness",
+        help="the number of seeds, or list every member as a seed or through Rapid's witness; a single seed"
+        " runs before the others join, and several start with them (default: 1)",
+    )
+    add("--encrypt", action="store_true", help="use each system's encryption with a shared secret")
+    add("--se", dest="settle", type=_pause, help=argparse.SUPPRESS)  # abbreviated --settle before --seeds
     add(
         "--vary",
         type=_axis,
@@ -292,6 +304,7 @@ def _plan(args: argparse.Namespace, machine: Machine) -> Matrix:
         options["spread"] = args.spread
         if not set(names) & set(FORMING):
             raise RapidError(f"--spread has no effect on {', '.join(names)}; it is for {', '.join(FORMING)}")
+    options |= _choose_joining(args).as_options()
     layouts = {nodes: _choose_layout(args, names, nodes, machine) for nodes in args.nodes}
     if not 0 < args.fraction < 0.5:
         raise RapidError(
@@ -325,6 +338,24 @@ def _plan(args: argparse.Namespace, machine: Machine) -> Matrix:
         predicts,
         variants,
     )
+
+
+def _choose_joining(args: argparse.Namespace) -> Joining:
+    """Return the seeds and the encryption. Raises RapidError if a system or another option lacks them."""
+    joining = Joining(args.seeds, args.encrypt)
+    if isinstance(args.seeds, int) and args.seeds > min(args.nodes):
+        raise RapidError(f"--seeds {args.seeds}: expected at most the {min(args.nodes)} of --nodes, or all")
+    needs_files = args.encrypt or any(peer.needs_seed_file(joining) for peer in args.peers)
+    obstacles = [peer.name for peer in args.peers if not peer.supports(joining)]
+    obstacles += ["--simulated"] * bool(args.simulated) + ["--inventory"] * bool(
+        args.inventory and needs_files
+    )
+    if obstacles and not joining.is_default:
+        given = " ".join(joining.list_arguments())
+        raise RapidError(f"{given} does not work with {', '.join(obstacles)}; use separate commands")
+    if args.encrypt and any(peer.takes_settings for peer in args.peers) and not find_spec("cryptography"):
+        raise RapidError("--encrypt needs the extra 'tls': pip install 'rapid-membership[tls]'")
+    return joining
 
 
 def _warn_of_surroundings(args: argparse.Namespace) -> None:
@@ -371,6 +402,7 @@ def _choose_layout(
     """
     obstacles = [
         *(["--inventory"] if args.inventory else []),
+        *Joining(args.seeds, args.encrypt).list_arguments(),
         *(name for name in experiments if name not in ANY_LAYOUT),
         *(peer.name for peer in args.peers if not peer.has_groups),
     ]
@@ -427,6 +459,12 @@ def _positive(text: str) -> int:
     if not (text.isascii() and text.isdigit() and int(text) > 0):
         raise argparse.ArgumentTypeError(f"{text!r}: expected a positive whole number")
     return int(text)
+
+
+def _seeds(text: str) -> int | str:
+    with suppress(argparse.ArgumentTypeError):
+        return text if text in (ALL, WITNESS) else _positive(text)
+    raise argparse.ArgumentTypeError(f"{text!r}: expected a positive whole number, {ALL} or {WITNESS}")
 
 
 def _limit(text: str) -> float:

@@ -69,7 +69,7 @@ def measured(runs: Iterable[Run]) -> list[Measured]:
     settings and a process for each member count, and at each size only those of the last commit and machine.
     """
     runs = [run for run in runs if run.layout.is_plain and not (run.deviation or run.spread)]
-    runs = [run for run in runs if run.origin.side != BEFORE]
+    runs = [run for run in runs if run.origin.side != BEFORE and run.joining.is_default]
     system = "rapid" if any(run.system == "rapid" for run in runs) else "rapid-embedded"
     by_size: dict[int, list[Run]] = {}
     for run in runs:

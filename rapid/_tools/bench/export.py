@@ -9,9 +9,11 @@ import math
 import re
 import time
 from collections.abc import Iterable, Sequence
+from dataclasses import asdict
 from typing import Any
 
 from rapid._tools.bench.experiments import EXPERIMENTS, SEQUENCES, START
+from rapid._tools.bench.joining import OPTIONS
 from rapid._tools.bench.origin import LIMIT
 from rapid._tools.bench.phases import name_outcome, split_sequences
 from rapid._tools.bench.results import compute_values, is_disturbed, measure_others
@@ -42,8 +44,10 @@ def list_rows(runs: Iterable[Run]) -> list[Row]:
     measured = [{"measured_" * (n in taken) + n: v for n, v in _measure(run).items()} for run in runs]
     parts = zip(conditions[0], _align(measured), *conditions[1:], strict=True)
     rows = [{name: value for part in row for name, value in part.items()} for row in parts]
+    has_setups = not all(run.joining.is_default for run in runs)
     for row, run in zip(rows, runs, strict=True):
-        row.update({"run_" * (name in row) + name: value for name, value in _list_additions(run).items()})
+        added = _list_additions(run) | (asdict(run.joining) if has_setups else {})
+        row.update({"run_" * (name in row) + name: value for name, value in added.items()})
     return rows
 
 
@@ -121,7 +125,8 @@ def _list_options(run: Run) -> Row:
     # formats 1 to 4, which have no sources, did not record the limit, and a script has none
     if limit is None and run.origin.sources and run.experiment in EXPERIMENTS and not run.measurements:
         limit = LIMIT * layout.slow
-    return {**json.loads(run.options), **shape, "limit": limit}
+    options = {name: value for name, value in json.loads(run.options).items() if name not in OPTIONS}
+    return {**options, **shape, "limit": limit}
 
 
 def _describe(run: Run) -> Row:

@@ -77,7 +77,7 @@ class GroupTrial(Trial):
         options += self._list_setting_options(2 * self.limit)
         if self._spread:
             options += [f"--delay={self._delays[index]:f}" for index in group]
-        command = self.peer.group_command(addresses, self._seed, *options)
+        command = self.peer.group_command(addresses, self._seeds[0], *options)
         agent = await self._launch(addresses[0], JOINER if group.start else FOUNDER, command, addresses[0])
         self._groups[agent] = group
 

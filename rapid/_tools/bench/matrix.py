@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from rapid._tools.bench import prediction, simulated
 from rapid._tools.bench.experiments import EXPERIMENTS, FORMING, list_phases
+from rapid._tools.bench.joining import Joining
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.peers import Peer, named
 from rapid._tools.bench.store import Plan
@@ -126,7 +127,7 @@ class Matrix:
             series.version,
             nodes,
             number,
-            tuple((options | layout.as_options()).items()),
+            tuple((options | layout.as_options() | Joining.of(given).as_options()).items()),
             str(series.variant),
             tuple(series.variant.changes.items()),
             series.is_baseline,

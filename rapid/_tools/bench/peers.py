@@ -14,6 +14,7 @@ from pathlib import Path
 from rapid import __version__
 from rapid._tools.bench.checkout import PEER_SOURCES, ROOT, is_checkout
 from rapid._tools.bench.environment import split_variables
+from rapid._tools.bench.joining import WITNESS, Joining
 from rapid._tools.bench.progress import Progress
 
 PROGRAMS = Path(__file__).with_name("programs")
@@ -90,7 +91,24 @@ class Peer:
     @property
     def has_groups(self) -> bool:
         """Whether this library has a benchmark program with several members per process and slowed timers."""
-        return bool(self.module) or self.folder.startswith(("memberlist", "kinship", "release"))
+        return self.takes_settings or self.gossips
+
+    @property
+    def gossips(self) -> bool:
+        """Whether it is memberlist or kinship, whose views grow one member at a time."""
+        return self.folder.startswith(("memberlist", "kinship"))
+
+    def supports(self, joining: Joining) -> bool:
+        """Return whether this library's benchmark program can form a cluster in this way."""
+        if self.module or joining.is_default:
+            return True
+        if self.takes_settings:
+            return tuple(map(int, self.version.split("."))) >= (0, 9)
+        return self.gossips and joining.seeds != WITNESS
+
+    def needs_seed_file(self, joining: Joining) -> bool:
+        """Return whether the seeds must be in a file, because ``rapid agent`` takes no fixed witness."""
+        return self.name == "rapid" and joining.seeds == WITNESS
 
     @property
     def takes_settings(self) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from rapid._tools.bench.joining import Joining
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.origin import Circumstances, Origin
 from rapid._tools.bench.peers import PEERS
@@ -108,6 +109,11 @@ class Run:
     def layout(self) -> Layout:
         """The run's number of members per process, and the factor by which their timers were slowed."""
         return Layout.of(json.loads(self.options))
+
+    @property
+    def joining(self) -> Joining:
+        """The run's seeds, and whether its members encrypted."""
+        return Joining.of(json.loads(self.options))
 
     @property
     def spread(self) -> float:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from rapid._tools.bench.experiments import START
+from rapid._tools.bench.joining import OPTIONS, Joining
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.origin import Circumstances
 from rapid._tools.bench.phases import name_outcome, split_sequences
@@ -34,16 +35,20 @@ class Conditions:
 
     def describe(self) -> dict[str, str]:
         """Return the commit, environment and options of these benchmark runs as texts, by name."""
-        options = ", ".join(f"{name} {value:g}" for name, value in json.loads(self.options).items())
+        stored = json.loads(self.options)
+        numbers = [f"{name} {value:g}" for name, value in stored.items() if name not in OPTIONS]
+        options = ", ".join(numbers + Joining.of(stored).list_notes())
         commit = "several commits" if self.code is None else f"commit {self.code}"
         return {"code": commit, **self.circumstances.describe(), "options": options}
 
     def distinguish(self, everyone: Iterable[Conditions]) -> str:
         """Return, as text, the conditions (such as machine or commit) that tell these runs from similar ones.
 
-        Similar runs are those in ``everyone`` with the same experiment and layout.
+        Similar runs are those in ``everyone`` with the same experiment and layout. Seeds and encryption are
+        always named, unless they are the default.
         """
         alike = [set(other._itemize()) for other in everyone if other._case == self._case]
+        alike.append(set(self._itemize()) - set(Joining.of(json.loads(self.options)).list_notes()))
         return "; ".join(text for text in self._itemize() if any(text not in other for other in alike))
 
     @property

@@ -11,6 +11,7 @@ from dataclasses import asdict, astuple, dataclass, field
 from pathlib import Path
 from typing import Any
 
+from rapid._tools.bench.joining import Joining
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.meter import Moment, Usage
 from rapid._tools.bench.origin import BEFORE, Origin
@@ -96,7 +97,8 @@ class Plan:
 
     def __str__(self) -> str:
         name = " ".join(filter(None, (self.system, self.variant, f"({BEFORE})" * self.is_baseline)))
-        return f"{self.experiment} of {self.nodes} {self.layout.annotate(name)}, run {self.number}"
+        name = ", ".join([self.layout.annotate(name), *Joining.of(dict(self.options)).list_notes()])
+        return f"{self.experiment} of {self.nodes} {name}, run {self.number}"
 
 
 class Store:

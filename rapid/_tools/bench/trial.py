@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -14,6 +15,7 @@ from rapid._tools.agent.fleet import AgentProcess
 from rapid._tools.agent.reports import Report
 from rapid._tools.bench.deployment import Deployment, LocalDeployment
 from rapid._tools.bench.fault_delay import draw_delays
+from rapid._tools.bench.joining import Joining
 from rapid._tools.bench.meter import Moment
 from rapid._tools.bench.network import Direction
 from rapid._tools.bench.peers import named
@@ -37,6 +39,14 @@ class Participant:
     role: str
     started: float
     killed: float | None = None
+
+
+def list_sizes(views: Iterable[Report]) -> Iterator[tuple[float, int]]:
+    """Yield the time and size of each view that a process reported, including those within a batch."""
+    for view in views:
+        earlier = iter(view.get("earlier", ()))
+        yield from ((view["t"] - age / 1e6, size) for age, size in zip(earlier, earlier, strict=True))
+        yield view["t"], view["size"]
 
 
 def removals(views: Iterable[Report]) -> Iterator[tuple[float, str]]:
@@ -76,7 +86,8 @@ class Trial:
         self.deployment = deployment
         self._progress = progress
         self._participants: list[Participant] = []
-        self._seed = ""
+        self._joining = Joining.of(dict(plan.options))
+        self._seeds: list[str] = []
         self._faulty: str | None = None
 
     @property
@@ -90,7 +101,7 @@ class Trial:
 
     @property
     def joiners(self) -> list[AgentProcess]:
-        """All members except the first, which founded the cluster and serves as the seed."""
+        """All members except the first, which is always a seed."""
         return self.members[1:]
 
     @property
@@ -111,7 +122,7 @@ class Trial:
                 participant.started,
                 participant.killed,
                 participant.agent.process.pid,
-                tuple((view["t"], view["size"]) for view in participant.agent.views),
+                tuple(list_sizes(participant.agent.views)),
                 tuple(removals(participant.agent.views)),
                 self.deployment.host_of(participant.agent),
             )
@@ -150,6 +161,10 @@ class Trial:
             await self.start(address, JOINER if self.members else FOUNDER)
             self._progress.step("starting", len(self.members), self.nodes)
         await self.until(lambda agent: agent.is_ready, self.members, "not ready")
+        if len(self._seeds) > 1:
+            # in a random order, because a deployment gives the first seed no head start
+            await self._join(self.random.sample(self.members, self.nodes))
+            return
         founder, *joiners = self.members
         founder.release()
         await self.until(lambda agent: agent.size == 1, [founder], "no view of itself")
@@ -174,9 +189,10 @@ class Trial:
         if not self._spread:
             self._postpone_moment(self.deployment.release(joiners))
             return
+        running = self.nodes - len(joiners)
         async for index in self._take_turns():
-            if index:
-                joiners[index - 1].release()
+            if index >= running:
+                joiners[index - running].release()
 
     async def _take_turns(self) -> AsyncIterator[int]:
         """Yield the index of each member when its turn to start has come, the founder's first."""
@@ -201,11 +217,15 @@ class Trial:
     async def _prepare_addresses(self) -> list[str]:
         """Return the members' addresses, the founder's first. Start the server, if any, as the seed."""
         addresses = self.deployment.allocate(self.nodes + self.peer.needs_server)
-        self._seed = addresses[0]
+        self._seeds = addresses[: self._joining.seeds if isinstance(self._joining.seeds, int) else None]
+        if self._joining.encrypt:
+            (self.deployment.data / "secret").write_text(secrets.token_hex(32), encoding="ascii")
+        if self.peer.needs_seed_file(self._joining):
+            (self.deployment.data / "seeds").write_text("\n".join([*addresses, ""]), encoding="ascii")
         if self.peer.needs_server:
             del addresses[0]
-            command = self.peer.server_command(self._seed, self.deployment.data, "--exit-with-stdin")
-            server = await self._launch("server", SERVER, command, self._seed)
+            command = self.peer.server_command(self._seeds[0], self.deployment.data, "--exit-with-stdin")
+            server = await self._launch("server", SERVER, command, self._seeds[0])
             await self.until(lambda agent: agent.is_ready, [server], "not ready")
         return addresses
 
@@ -215,10 +235,19 @@ class Trial:
         if self._faulty is None and self.peer.lists_members:
             # printing member lists is costly, and only the fault experiments need to know who was removed
             options.append("--no-members")
+            if self.peer.gossips:
+                options.append(f"--batch-until={self.size + 1 if role == RESTARTED else self.nodes}")
+        if self.peer.takes_settings:
+            options += self._joining.list_rapid_options()
+        if self._joining.encrypt:
+            options.append(f"--secret-file={self.deployment.data / 'secret'}")
         options += self._list_setting_options(self.limit)
         started = list(dict.fromkeys(str(each.agent) for each in self._participants if each.role != SERVER))
         options += self.peer.role_options(started.index(address) if address in started else len(started))
-        command = self.peer.command(address, [self._seed], *options)
+        seeds = self._seeds
+        if self.peer.needs_seed_file(self._joining):
+            seeds, options = [], [*options, f"--seed-file={self.deployment.data / 'seeds'}"]
+        command = self.peer.command(address, seeds, *options)
         return await self._launch(address, role, command, address)
 
     def _list_setting_options(self, patience: float) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import signal
+from typing import Any
 
 import rapid
 import rapid.discovery  # start() imports it lazily, and import time must not count as join time
@@ -19,7 +20,7 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     settings = rapid.Settings.lan(**{"join_timeout": options.join_timeout, **parse_changes(options.set)})
-    cluster = rapid.Cluster(options.listen, seeds=options.seed, votes=not options.no_vote, settings=settings)
+    cluster = rapid.Cluster(options.listen, votes=not options.no_vote, settings=settings, **_set_up(options))
     try:
         asyncio.run(cluster.bind())  # before the clock starts, as the other libraries do
         print_event("listening", **describe_member(cluster.settings))
@@ -34,7 +35,25 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("--join-timeout", type=float, default=30.0, metavar="SECONDS")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="change a setting")
     parser.add_argument("--no-vote", action="store_true", help="take no part in the agreement on views")
+    parser.add_argument("--cluster-name", metavar="NAME")
+    parser.add_argument("--bootstrap-expect", type=int, metavar="N")
+    parser.add_argument("--witness", action="store_true", help="treat the seeds as the list of all replicas")
     return parser.parse_args()
+
+
+def _set_up(options: argparse.Namespace) -> dict[str, Any]:
+    """Return only the arguments of ``Cluster`` that were given, because early releases lack the others."""
+
+    async def list_replicas() -> list[str]:
+        return list(options.seed)
+
+    arguments = {
+        "seeds": rapid.discovery.witness(list_replicas) if options.witness else options.seed,
+        "tls": options.secret_file and rapid.TLS.from_secret_file(options.secret_file),
+        "cluster_name": options.cluster_name,
+        "bootstrap_expect": options.bootstrap_expect,
+    }
+    return {name: value for name, value in arguments.items() if value is not None}
 
 
 async def _follow(cluster: rapid.Cluster, *, with_members: bool) -> None:

@@ -24,6 +24,7 @@ def create_member_parser(description: str) -> argparse.ArgumentParser:
     parser.add_argument("--listen", required=True, metavar="HOST:PORT")
     parser.add_argument("--seed", action="append", default=[], metavar="HOST:PORT")
     parser.add_argument("--no-members", action="store_true", help="print only the sizes of the views")
+    parser.add_argument("--secret-file", metavar="FILE", help="encrypt with this hexadecimal key")
     parser.add_argument("--wait", action="store_true", help="join at a line on standard input")
     parser.add_argument("--exit-with-stdin", action="store_true", help="exit when standard input ends")
     return parser
@@ -49,6 +50,39 @@ def _exit_at_end_of_input() -> None:
 def print_view(members: Collection[str], *, with_members: bool) -> None:
     """Report the view of a program with one member."""
     print_event("view", size=len(members), **{"members": sorted(members)} if with_members else {})
+
+
+class SizePrinter:
+    """Prints one member's view sizes once a second, and immediately from the first view of ``until`` on.
+
+    The benchmark waits for that view and for later ones, so delaying them would lengthen its measurements.
+    """
+
+    def __init__(self, until: int | None) -> None:
+        self._until = until
+        self._is_formed = False
+        self._pending: list[tuple[float, int]] = []
+        self._lock = threading.RLock()
+
+    def add(self, size: int) -> None:
+        """Record that the member has a new view."""
+        with self._lock:
+            self._pending.append((time.time(), size))
+            self._is_formed |= size == self._until
+            if self._is_formed:
+                self._flush()
+            elif len(self._pending) == 1:
+                timer = threading.Timer(1.0, self._flush)
+                timer.daemon = True
+                timer.start()
+
+    def _flush(self) -> None:
+        with self._lock:
+            if self._pending:
+                last, size = self._pending.pop()
+                earlier = [number for at, seen in self._pending for number in (int((last - at) * 1e6), seen)]
+                print_event("view", t=last, size=size, earlier=earlier)
+                self._pending.clear()
 
 
 def create_parser(description: str) -> argparse.ArgumentParser:

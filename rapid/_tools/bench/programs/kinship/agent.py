@@ -10,21 +10,31 @@ import time
 import kinship
 from kinship.blocking import Cluster, EventStream
 
-from rapid._tools.bench.embedded.contract import begin, create_member_parser, print_event, print_view
+from rapid._tools.bench.embedded.contract import (
+    SizePrinter,
+    begin,
+    create_member_parser,
+    print_event,
+    print_view,
+)
 
 JOIN_RETRY = 1.0
 ENDING_SIGNALS = signal.SIGTERM, signal.SIGINT
 
 
-def configuration(listen: str, raise_stream_limit: bool) -> kinship.Config:
-    """Return ``Config.lan``, without encryption like the other peers.
+def configuration(listen: str, raise_stream_limit: bool, secret_file: str | None = None) -> kinship.Config:
+    """Return ``Config.lan``, which encrypts only with a ``secret_file``.
 
-    A member serves 64 streams at once, but only 16 per address. On one machine all members share an address,
-    so the second limit can be raised to the first.
+    A member serves 64 streams at once, but only 16 per address. A seed drops further joiners, which retry
+    a second later, so both limits can be raised to the largest cluster.
     """
     config = kinship.Config.lan(name=listen, bind=listen, insecure_plaintext=True)
+    if secret_file is not None:
+        with open(secret_file, encoding="ascii") as file:
+            config = config.replace(keys=[bytes.fromhex(file.read())], insecure_plaintext=False)
     if raise_stream_limit:
-        config = config.replace(max_inbound_streams_per_ip=config.max_inbound_streams)
+        most = config.max_members
+        config = config.replace(max_inbound_streams=most, max_inbound_streams_per_ip=most)
     return config
 
 
@@ -57,13 +67,16 @@ def apply_event(members: set[str], event: object, cluster: Cluster | kinship.Clu
     return len(members) != size
 
 
-def follow(cluster: Cluster, events: EventStream, *, with_members: bool) -> None:
+def follow(cluster: Cluster, events: EventStream, sizes: SizePrinter | None) -> None:
     """Print the view at the start and at each change, until the cluster closes."""
     members = {cluster.local.name}
-    print_view(members, with_members=with_members)
+    print_view(members, with_members=sizes is None)
     for event in events:
         if apply_event(members, event, cluster):
-            print_view(members, with_members=with_members)
+            if sizes is None:
+                print_view(members, with_members=True)
+            else:
+                sizes.add(len(members))
 
 
 def leave(*_: object) -> None:
@@ -75,18 +88,17 @@ def leave(*_: object) -> None:
 
 def main() -> None:
     parser = create_member_parser("One member of a kinship cluster.")
-    parser.add_argument(
-        "--raise-stream-limit", action="store_true", help="serve as many streams of one address as of all"
-    )
+    parser.add_argument("--raise-stream-limit", action="store_true", help="serve all joiners simultaneously")
+    parser.add_argument("--batch-until", type=int, metavar="SIZE", help="print at once from this view on")
     options = parser.parse_args()
     for number in ENDING_SIGNALS:
         signal.signal(number, leave)
     # it leaves, and then closes, when the block ends
-    with Cluster(configuration(options.listen, options.raise_stream_limit)) as cluster:
+    with Cluster(configuration(options.listen, options.raise_stream_limit, options.secret_file)) as cluster:
         events = cluster.events()
         print_event("listening")
-        listing = {"with_members": not options.no_members}
-        threading.Thread(target=follow, args=(cluster, events), kwargs=listing, name="events").start()
+        sizes = SizePrinter(options.batch_until) if options.no_members else None
+        threading.Thread(target=follow, args=(cluster, events, sizes), name="events").start()
         begin(options)
         join(cluster, [seed for seed in options.seed if seed != options.listen])
         while True:

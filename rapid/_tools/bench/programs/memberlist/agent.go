@@ -3,6 +3,7 @@ package main
 
 import (
 	"bufio"
+	"encoding/hex"
 	"encoding/json"
 	"flag"
 	"io"
@@ -38,15 +39,19 @@ type report struct {
 	Event   string   `json:"event"`
 	Size    int      `json:"size,omitempty"`
 	Members []string `json:"members,omitempty"`
+	Earlier []int    `json:"earlier,omitempty"`
 }
 
-// view is this process's view of the membership. It is printed at each change, but neither before
-// the process is ready nor once it leaves.
+// view is this process's view of the membership. Each change is printed, but neither before the
+// process is ready nor once it leaves. Sizes come in batches until the first view of batchUntil.
 type view struct {
 	mutex       sync.Mutex
 	members     map[string]bool
 	withMembers bool
 	printing    bool
+	batchUntil  int
+	formed      bool
+	pending     []report
 }
 
 func (v *view) NotifyJoin(node *memberlist.Node) { v.change(node.Name, true) }
@@ -72,7 +77,7 @@ func (v *view) change(name string, present bool) {
 func (v *view) listening() {
 	v.mutex.Lock()
 	defer v.mutex.Unlock()
-	write(report{Event: "listening"})
+	write(report{Time: now(), Event: "listening"})
 	v.printing = true
 	v.print()
 }
@@ -87,20 +92,40 @@ func (v *view) print() {
 	if !v.printing {
 		return
 	}
-	line := report{Event: "view", Size: len(v.members)}
+	line := report{Time: now(), Event: "view", Size: len(v.members)}
 	if v.withMembers {
 		for name := range v.members {
 			line.Members = append(line.Members, name)
 		}
 		slices.Sort(line.Members)
 	}
-	write(line)
+	v.pending = append(v.pending, line)
+	v.formed = v.formed || line.Size == v.batchUntil
+	if v.withMembers || v.formed || line.Size == 1 {
+		v.flush()
+	} else if len(v.pending) == 1 {
+		time.AfterFunc(time.Second, func() {
+			v.mutex.Lock()
+			defer v.mutex.Unlock()
+			v.flush()
+		})
+	}
+}
+
+func (v *view) flush() {
+	if last := len(v.pending) - 1; last >= 0 {
+		line := v.pending[last]
+		for _, earlier := range v.pending[:last] {
+			line.Earlier = append(line.Earlier, int((line.Time-earlier.Time)*1e6), earlier.Size)
+		}
+		write(line)
+		v.pending = nil
+	}
 }
 
 func now() float64 { return float64(time.Now().UnixMicro()) / 1e6 }
 
 func write(line report) {
-	line.Time = now()
 	encoded, err := json.Marshal(line)
 	if err == nil {
 		_, err = os.Stdout.Write(append(encoded, '\n'))
@@ -162,6 +187,7 @@ func configure(listen string, events memberlist.EventDelegate) *memberlist.Confi
 	config.BindAddr, config.AdvertiseAddr = host, host
 	config.BindPort, config.AdvertisePort = port, port
 	config.Events = events
+	config.LogOutput = withoutDebug{}
 	return config
 }
 
@@ -175,12 +201,23 @@ func main() {
 	noMembers := flag.Bool("no-members", false, "print only the sizes of the views")
 	wait := flag.Bool("wait", false, "join at a line on standard input")
 	exitWithStdin := flag.Bool("exit-with-stdin", false, "end at once when standard input ends")
+	batchUntil := flag.Int("batch-until", 0, "print at once from the first view of this size on")
+	var key []byte
+	flag.Func("secret-file", "encrypt with the hexadecimal key in this file", func(name string) error {
+		text, err := os.ReadFile(name)
+		if err == nil {
+			key, err = hex.DecodeString(string(text))
+		}
+		return err
+	})
 	flag.Parse()
 	stop := make(chan os.Signal, 2)
 	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
 
-	view := &view{members: map[string]bool{}, withMembers: !*noMembers}
-	list, err := memberlist.Create(configure(*listen, view))
+	view := &view{members: map[string]bool{}, withMembers: !*noMembers, batchUntil: *batchUntil}
+	config := configure(*listen, view)
+	config.SecretKey = key
+	list, err := memberlist.Create(config)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -90,7 +90,6 @@ func runGroup(arguments []string) {
 	released := make(chan struct{})
 	for member, address := range addresses {
 		c := configure(address, counter{printer, member})
-		c.LogOutput = withoutDebug{}
 		for _, timer := range []*time.Duration{
 			&c.TCPTimeout, &c.PushPullInterval, &c.ProbeInterval, &c.ProbeTimeout,
 			&c.GossipInterval, &c.GossipToTheDeadTime, &c.DeadNodeReclaimTime, &c.QueueCheckInterval,
@@ -109,7 +108,7 @@ func runGroup(arguments []string) {
 			join(list, address, seeds{*seed}, slow(joinRetry), nil)
 		}()
 	}
-	write(report{Event: "listening"})
+	write(report{Time: now(), Event: "listening"})
 	go printer.run()
 	input := bufio.NewReader(os.Stdin)
 	release(input, nil)
