@@ -17,14 +17,15 @@ from pathlib import Path
 from benchmarks.paper.documents import copy_plots, rewrite_pages, write_report
 from benchmarks.paper.execute import run_batch
 from benchmarks.paper.install import install
-from benchmarks.paper.plan import OURS, PARTS, PEERS, SMALL, Batch, Scale, Setup, plan_batches
-from benchmarks.paper.results import STEP, Results, is_done, read_runs
+from benchmarks.paper.plan import OURS, PARTS, PEERS, SMALL, Batch, Scale, Setup, Step, plan_batches
+from benchmarks.paper.results import STEP, Results, drop_timed_out, is_done, read_runs
 from rapid._base.system.unix import signal
 from rapid._tools.bench.checkout import ROOT
 from rapid._tools.bench.hosts.testbed import measure_capacity
 from rapid._tools.bench.origin import Origin, origin
 from rapid._tools.bench.peers import named
 from rapid._tools.bench.progress import Progress
+from rapid._tools.bench.runs import Run
 from rapid.errors import RapidError
 
 PAGES = (ROOT / "docs/internals/performance.md", ROOT / "README.md", ROOT / "benchmarks/README.md")
@@ -68,6 +69,7 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--out", type=Path, metavar="DIR", help="for results and report (build/paper)")
     add("--again", action="store_true", help="discard the results of the chosen parts first")
     only = parser.add_mutually_exclusive_group().add_argument
+    only("--update-docs", action="store_true", help="measure, and then replace the tables of the docs")
     only("--estimate", action="store_true", help="only print the remaining time of each part")
     only("--install", action="store_true", help="only install what the parts need")
     only("--report", action="store_true", help="only write the report")
@@ -105,6 +107,8 @@ def _run(options: argparse.Namespace, out: Path) -> int:
     if options.estimate:
         _print_estimate(_plan(setup, options))
         return 0
+    if options.update_docs and (here.dirty or options.small):
+        raise RapidError(f"--update-docs needs committed code and no --small; the code is {here.code}")
     if not (options.again or options.install):
         _require_same_conditions(setup, options.parts, here)
     missing = install(options.parts, options.peers, options.pytorch)
@@ -126,17 +130,27 @@ def _run(options: argparse.Namespace, out: Path) -> int:
         _report(out, missing)
         print("paper: interrupted; the same command continues", file=sys.stderr)
         return 130
-    return _report(out, missing)
+    status = _report(out, missing)
+    if options.update_docs:
+        if status or missing:
+            raise RapidError("the docs are unchanged; fix the problems above, or use --write-docs")
+        _write_docs(out)  # the tables of other parts are meant to stay
+    return status
 
 
 def _plan(setup: Setup, options: argparse.Namespace) -> list[Batch]:
     """Return the batches without the steps that are done."""
     batches, stored = [], {part: read_runs(setup.out / part) for part in options.parts if not options.again}
     for batch in plan_batches(setup, options.parts, options.runs):
-        steps = tuple(step for step in batch.steps if not is_done(stored.get(batch.part, []), step))
-        if steps:
+        if steps := _list_pending(batch, stored.get(batch.part, [])):
             batches.append(replace(batch, steps=steps))
     return batches
+
+
+def _list_pending(batch: Batch, runs: Sequence[Run]) -> tuple[Step, ...]:
+    return tuple(
+        left for step in batch.steps for left in drop_timed_out(runs, step) if not is_done(runs, left)
+    )
 
 
 def _require_same_conditions(setup: Setup, parts: Sequence[str], here: Origin) -> None:
@@ -172,7 +186,10 @@ def _run_batches(batches: Sequence[Batch], setup: Setup, here: Origin, minutes: 
                 continue
             if (code := origin("own").code) != here.code:
                 raise RapidError(f"the code changed from {here.code} to {code} during the run")
-            problems = [problem for problem in run_batch(batch, setup, here, progress) if problem]
+            if not (steps := _list_pending(batch, read_runs(setup.out / batch.part))):
+                progress.end(f"{title}: skipped after a timeout")
+                continue
+            problems = list(filter(None, run_batch(replace(batch, steps=steps), setup, here, progress)))
             outcome = f"failed: {problems[0]}" if problems else "done"
             progress.end(f"{title}: {outcome} ({time.monotonic() - began:.0f} s)")
 

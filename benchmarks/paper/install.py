@@ -27,7 +27,7 @@ _PROGRAMS = {
     "discovery": {"nginx": "nginx-light"},
 }
 """The Debian package of each program, by part."""
-_MODULES = {"publish": "redis", "locks": "kazoo"}
+_MODULES = {"publish": "redis", "locks": "kazoo", "setups": "cryptography"}
 _WITH_PEERS = {
     "peers",
     "larger",
@@ -35,6 +35,7 @@ _WITH_PEERS = {
     "faults",
     "separate",
     "sizes",
+    "setups",
     "stability",
     "noise",
     "cold",

@@ -7,10 +7,11 @@ from dataclasses import replace
 from statistics import median
 
 from benchmarks.exclusive.figures import NAMES
-from benchmarks.paper.plan import IN_TURN, OURS, RELEASES, VOTERS
+from benchmarks.paper.plan import IN_TURN, OURS, RECOMMENDED, RELEASES, VOTERS
 from benchmarks.paper.results import Results, label
 from benchmarks.paper.tables import Entry, Figure, Table
 from benchmarks.torchrun.scenarios import SCENARIOS
+from rapid._tools.bench.ratio import estimate_ratio
 
 _PLAIN = {
     "warm bootstrap, s": ("bootstrap", "bootstrap_seconds", 1.0),
@@ -39,6 +40,7 @@ _HEADLINE = [
     row for row in _COMPARED if row[1] != "bootstrap-cold" and row[2] not in ("restart_seconds", "pss_mb")
 ]
 _HEADLINE_SYSTEMS = [OURS[0], "memberlist", "kinship-raised", "zookeeper"]
+_CLOSEST = ("rapid", "kinship-raised")
 _FAULTS = {
     "loss-in": "80 % inbound loss",
     "loss-out": "80 % outbound loss",
@@ -84,7 +86,7 @@ def _plain_cells(results: Results) -> list[Figure]:
 def headline(results: Results) -> Table:
     """Return the README's table, which repeats the medians of some rows of :func:`peers`."""
     table = _compare("Headline figures", results.of("plain", "peers"), _HEADLINE_SYSTEMS, _HEADLINE)
-    return replace(table, has_ranges=False)
+    return replace(_share_bootstraps(table, results), has_ranges=False)
 
 
 def larger(results: Results) -> Table:
@@ -130,7 +132,25 @@ def _compare(
 def peers(results: Results) -> Table:
     """Return all systems side by side."""
     runs = Results(list(map(_mark_small_churn, results.of("plain", "peers", "cold").entries)))
-    return _compare("A plain program and other systems", runs, runs.list_systems())
+    return _share_bootstraps(
+        _compare("A plain program and other systems", runs, runs.list_systems()), results
+    )
+
+
+def _share_bootstraps(table: Table, results: Results) -> Table:
+    """Take the warm bootstrap from the tables by size and by set-up, so that it has one value everywhere."""
+
+    def select(runs: Results) -> list[Figure]:
+        found = split(runs, "{system}")
+        return [found.get(name, Results([])).figure("bootstrap_seconds") for name in table.header[1:]]
+
+    for nodes in results.of("plain", "peers").where(experiment="bootstrap").distinct("nodes")[:1]:
+        runs, row = results.where(experiment="bootstrap", nodes=nodes), table.rows[0]
+        pairs = zip(row[1:], select(runs.of("separate")), strict=True)
+        row[1:] = [shared if shared.entries else own for own, shared in pairs]
+        if (recommended := runs.where(joining=RECOMMENDED)).entries:
+            table.rows.insert(1, ["the same with three seeds and encryption, s", *select(recommended)])
+    return table
 
 
 def _mark_small_churn(entry: Entry) -> Entry:
@@ -169,14 +189,32 @@ def one_core(results: Results) -> Table:
     return _tabulate_sizes("Warm bootstrap on one core, s", results.of("one-core"))
 
 
+def setups(results: Results) -> Table:
+    """Return the encrypted bootstrap with each kind of seeds, for each system."""
+    return _tabulate_sizes("Warm bootstrap by set-up, s", results.of("setups"))
+
+
 def _tabulate_sizes(title: str, results: Results) -> Table:
     runs = results.where(experiment="bootstrap")
     systems = split(runs, "{system}")
-    table = Table(title, ["members", *systems])
+    has_verdict = systems.keys() >= set(_CLOSEST)
+    table = Table(title, ["members", *systems, *["faster of rapid and kinship"] * has_verdict])
     for nodes in sorted(runs.distinct("nodes")):
-        cells = (each.where(nodes=nodes).figure("bootstrap_seconds") for each in systems.values())
-        table.rows.append([f"{nodes:,}", *cells])
+        for joining in runs.where(nodes=nodes).distinct("joining"):
+            alike = {name: each.where(nodes=nodes, joining=joining) for name, each in systems.items()}
+            cells = {name: each.figure("bootstrap_seconds") for name, each in alike.items()}
+            notes = ["1 seed"] * (joining.encrypt and joining.seeds == 1) + joining.list_notes()
+            verdict = [_name_faster(*(cells[name] for name in _CLOSEST))] if has_verdict else []
+            table.rows.append([", ".join([f"{nodes:,}", *notes]), *cells.values(), *verdict])
     return table
+
+
+def _name_faster(ours: Figure, theirs: Figure) -> str | Figure:
+    """Return the benchmark's verdict. There is none after a failed run, which the ratio would ignore."""
+    if not all(0 < len(cell.values) == len(cell.entries) for cell in (ours, theirs)):
+        return Figure()
+    verdict = estimate_ratio(ours.values, theirs.values).verdict
+    return {"higher": "rapid", "lower": "kinship"}.get(verdict, "undecided")
 
 
 def faults(results: Results) -> Table:
@@ -194,18 +232,19 @@ def faults(results: Results) -> Table:
 
 
 def stability(results: Results) -> Table:
-    """Return the most view changes that a healthy member sees during a lasting fault."""
-    runs = results.of("stability")
+    """Return the most view changes that a healthy member sees during a lasting fault, and the removals."""
     rows = {
-        text: runs.where(experiment=name)
+        f"{text}, {system}": runs
         for name, text in _FAULTS.items()
-        if name in runs.distinct("experiment")
+        for system, runs in sorted(split(results.of("stability").where(experiment=name), "{system}").items())
     }
-    systems = [one for one in runs.list_systems() if runs.where(system=one).entries]
-    table = Table("View changes during a lasting fault", ["fault", *map(label, systems)])
+    columns = {
+        "view changes": "fault_views",
+        "healthy members removed": "healthy_removed",
+        "members that removed the faulty one, %": "removed_by",
+    }
+    table = tabulate("View changes during a lasting fault", "fault, system", rows, columns)
     table.method = "All systems run at once, which counts as others' CPU."
-    for text, each in rows.items():
-        table.rows.append([text, *(each.where(system=one).figure("fault_views") for one in systems)])
     return table
 
 
@@ -359,6 +398,7 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "bootstrap": bootstrap,
     "separate": separate,
     "sizes": sizes,
+    "setups": setups,
     "one-core": one_core,
     "releases": releases,
     "larger": larger,

@@ -13,14 +13,16 @@ from pathlib import Path
 from benchmarks.locks import JAR
 from benchmarks.paper.simulations import FAULTS as SIMULATED_FAULTS
 from rapid._tools.bench.experiments import NOISE
+from rapid._tools.bench.joining import ALL, WITNESS, Joining
 from rapid._tools.bench.peers import BUILT, named
 from rapid._tools.bench.results import FAULTS
 
 OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
-RELEASES = ("rapid-0.9.0", "rapid-0.8.0")
+RELEASES = ("rapid-0.10.0", "rapid-0.9.0")
 """The last release comes first."""
+ONE_SEED, RECOMMENDED = Joining(), Joining(3, encrypt=True)
 VOTERS = (0, 5)
 """0 means that all members vote."""
 CALLS_PYTHON = BUILT / "calls" / "bin" / "python"
@@ -117,6 +119,7 @@ class Step:
     command: tuple[str, ...]
     seconds: float
     runs: tuple[tuple[str, str, int, int], ...] = ()
+    joining: Joining = ONE_SEED
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +153,8 @@ def _bench(
     nodes: int,
     number: int,
     seconds: float,
+    joining: Joining = ONE_SEED,
+    /,
     **overrides: float,
 ) -> Step:
     """Return the step that adds run ``number`` of these experiments. ``seconds`` is for one run."""
@@ -165,11 +170,12 @@ def _bench(
     } | overrides
     command = _python("rapid", f"bench run {' '.join(experiments)} --resume --peers={','.join(peers)}")
     command += tuple(f"--{name}={value:g}" for name, value in options.items())
-    command += ("--measure-only", f"--db={setup.out / part / RESULTS}")
+    command += (*joining.list_arguments(), "--measure-only", f"--db={setup.out / part / RESULTS}")
     if setup.inventory is not None:
         command += (f"--inventory={setup.inventory}",)
     runs = tuple(product(experiments, peers, [nodes], [number]))
-    return Step(f"{experiments[0]}-{peers[0]}-{nodes}-{number}", command, seconds * len(runs), runs)
+    name = f"{experiments[0]}-{peers[0]}-{nodes}-{number}{''.join(joining.list_arguments())}"
+    return Step(name, command, seconds * len(runs), runs, joining)
 
 
 def _plain(setup: Setup, number: int) -> Batches:
@@ -200,6 +206,14 @@ def _separate(setup: Setup, number: int) -> Batches:
         yield [_bench(here, "separate", ["bootstrap"], peers, nodes, number, nodes / 6, **options)], 1
 
 
+def _setups(setup: Setup, number: int) -> Batches:
+    here, options = replace(setup, inventory=None), {"settle": 0.5, "limit": 60}  # it needs one machine
+    for nodes, seeds in product((7,) if setup.scale.is_small else (100, 250), (1, 3, ALL, WITNESS)):
+        joining = Joining(seeds, encrypt=True)
+        peers = [peer for peer in _list_compared(setup) if named(peer).supports(joining)]
+        yield [_bench(here, "setups", ["bootstrap"], peers, nodes, number, nodes / 4, joining, **options)], 1
+
+
 def _one_core(setup: Setup, number: int) -> Batches:
     here = replace(setup, inventory=None)
     peers = [peer for peer in _list_compared(setup) if peer != "memberlist"]  # it times out on two cores
@@ -213,8 +227,7 @@ def _sizes(setup: Setup, number: int) -> Batches:
     here, peers = replace(setup, inventory=None), _list_compared(setup)  # it needs one machine
     options = {"members-per-process": 50, "slow": 1, "settle": 0.5, "limit": 60}
     for nodes in (6, 12) if setup.scale.is_small else (100, 250, 500, 1000):
-        chosen = peers[:1] if nodes > 500 and number > 3 else peers  # most of the others' runs time out there
-        yield [_bench(here, "sizes", ["bootstrap"], chosen, nodes, number, nodes / 12, **options)], 1
+        yield [_bench(here, "sizes", ["bootstrap"], peers, nodes, number, nodes / 12, **options)], 1
 
 
 def _releases(setup: Setup, number: int) -> Batches:
@@ -463,6 +476,7 @@ PARTS = {
     "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
     "separate": Part("bootstrap of 100 to 500 separate processes, with memberlist and kinship", _separate),
     "sizes": Part("the same for 100 to 1,000 members, with 50 in each process", _sizes),
+    "setups": Part("encrypted bootstrap of 100 and 250: one seed, three, all, and a witness", _setups),
     "one-core": Part("bootstrap of 100 and 400 separate processes on one core, with kinship", _one_core),
     "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),

@@ -11,32 +11,25 @@ from typing import Any
 from benchmarks.paper.plan import OURS, PARTS, RESULTS, Step
 from benchmarks.paper.tables import Entry, Figure
 from rapid._tools.bench.phases import NOT_REACHED, split_sequences
-from rapid._tools.bench.results import compute_values
+from rapid._tools.bench.results import compute_values, measure_wait
 from rapid._tools.bench.runs import Run, load
 from rapid._tools.bench.store import FAILED, MISSING, OK, Store
 from rapid._tools.bench.tables import NOTHING
 
 STEP = "step"
 """The experiment of the run that records a whole command. Its system is the step's name."""
+_TIMEOUT = re.compile(r"timed out after (\S+ s)")
 _LABELS = {
     "rapid-embedded": "rapid",
     "rapid-voters": "rapid, five voters",
     "rapid-release": "0.1.0",
-    "rapid-0.2.0": "0.2.0",
-    "rapid-0.3.0": "0.3.0",
-    "rapid-0.4.0": "0.4.0",
-    "rapid-0.5.0": "0.5.0",
-    "rapid-0.6.0": "0.6.0",
-    "rapid-0.7.0": "0.7.0",
-    "rapid-0.8.0": "0.8.0",
-    "rapid-0.9.0": "0.9.0",
     "zookeeper": "ZooKeeper",
 }
 
 
 def label(system: str) -> str:
     """Return a system's name in a table."""
-    return _LABELS.get(system, system)
+    return _LABELS.get(system, re.sub(r"^rapid-(?=\d)", "", system))
 
 
 def read_runs(folder: Path) -> list[Run]:
@@ -49,6 +42,7 @@ def read_runs(folder: Path) -> list[Run]:
 
 def has_outcomes(runs: Sequence[Run], step: Step, *outcomes: str) -> bool:
     """Return whether each run that a step must store has one of these outcomes."""
+    runs = [run for run in runs if run.joining == step.joining]
     stored = {(run.experiment, run.system, run.nodes, run.number) for run in runs if run.outcome in outcomes}
     return stored >= set(step.runs or [(STEP, step.name, 0, 1)])
 
@@ -56,6 +50,22 @@ def has_outcomes(runs: Sequence[Run], step: Step, *outcomes: str) -> bool:
 def is_done(runs: Sequence[Run], step: Step) -> bool:
     """Return whether a step needs no further attempt. A failed run is a result, a missing peer is not."""
     return has_outcomes(runs, step, OK, FAILED) if step.runs else has_outcomes(runs, step, OK)
+
+
+def drop_timed_out(runs: Sequence[Run], step: Step) -> Iterator[Step]:
+    """Yield a step without the systems whose bootstrap has only timed out so far, unless none remains."""
+    kept = []
+    for planned in step.runs:
+        alike = [run for run in runs if (run.experiment, run.system, run.nodes) == planned[:3] and run.counts]
+        waits = [measure_wait(run) for run in alike if run.joining == step.joining]
+        if not (planned[0] == "bootstrap" and waits and all(waits)):
+            kept.append(planned)
+    if len(kept) == len(step.runs):
+        yield step
+    elif kept:
+        peers = f"--peers={','.join(system for _, system, *_ in kept)}"
+        command = tuple(peers if word.startswith("--peers=") else word for word in step.command)
+        yield replace(step, command=command, runs=tuple(kept))
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,9 +119,10 @@ class Results:
         figure = Figure([factor * e.values[quantity] for e in counted if quantity in e.values], counted)
         failed = [entry.run for entry in counted if entry.run.outcome == FAILED]
         if len(failed) < len(counted):
-            return replace(figure, template="{}" + f"; {len(failed)} of {len(counted)} failed" * bool(failed))
+            how = "timed out" if all(_TIMEOUT.match(run.problem or "") for run in failed) else FAILED
+            return replace(figure, template="{}" + f"; {len(failed)} of {len(counted)} {how}" * bool(failed))
         problem = failed[0].problem or ""
-        if timeout := re.match(r"timed out after (\S+ s)", problem):
+        if timeout := _TIMEOUT.match(problem):
             return replace(figure, template=f"not within {timeout[1]}")
         # a script says in a few words how its run failed
         return replace(figure, template=problem if failed[0].measurements else FAILED)

@@ -14,6 +14,7 @@ from benchmarks.paper.page import TABLES
 from benchmarks.paper.plan import PARTS, RESULTS, Part, Scale, Setup, Step, plan_batches
 from benchmarks.paper.results import STEP, Results, is_done, read_runs
 from benchmarks.paper.tables import MixedOrigins
+from rapid._tools.bench.meter import Moment
 from rapid._tools.bench.store import FAILED, MISSING, OK, SPOILED, Plan, Store
 from rapid._tools.bench.tables import format_number
 from rapid.cli import bench
@@ -131,8 +132,8 @@ class TestReport:
         with open_store(tmp_path, "stability") as store:
             for number, views in enumerate((3, 5, 9)):
                 run = store.begin(store.session(ORIGIN), Plan("loss-out", "memberlist", "1", 10, number))
-                store.end(run, OK, measurements={"fault_views": views})
-        assert "| 80 % outbound loss | 5 (3 to 9) |" in report(tmp_path)[0]
+                store.end(run, OK, measurements={"fault_views": views, "healthy_removed": number})
+        assert "| 80 % outbound loss, memberlist | 5 (3 to 9) | 1 (0 to 2) |" in report(tmp_path)[0]
 
     def test_a_simulation_of_another_commit_is_refused_too(self, tmp_path):
         add_bootstrap(tmp_path, "plain", "rapid-embedded")
@@ -150,7 +151,7 @@ class TestReport:
                 run = store.begin(store.session(ORIGIN), Plan("bootstrap", system, "1", 3, 2))
                 store.end(run, outcome, problem)
         text, _ = report(tmp_path)
-        assert "| 3 | measured | 2.5; 1 of 2 failed | not within 45 s |" in text
+        assert "| 3 | measured | 2.5; 1 of 2 timed out | not within 45 s |" in text
         assert "spoiled: host b was lost" in text
 
     @pytest.mark.parametrize(
@@ -193,6 +194,59 @@ def test_a_ratio_divides_this_version_by_the_last_release(tmp_path):
             run = store.begin(store.session(ORIGIN), Plan("crash", system, "", 100, 1))
             store.end(run, OK, measurements={"crash_seconds": seconds})
     assert "| removing a killed tenth of 100, s | 1 | 4 | 8 | 0.25 |" in report(tmp_path)[0]
+
+
+def add_times(out, part, system, times, joining=plan.ONE_SEED):
+    with open_store(out, part) as store:
+        for number, seconds in enumerate(times, 1):
+            planned = Plan("bootstrap", system, "1", 100, number, tuple(joining.as_options().items()))
+            run = store.begin(store.session(ORIGIN), planned)
+            store.end(run, OK, measurements={"bootstrap_seconds": seconds})
+
+
+@pytest.mark.parametrize(
+    ("times", "verdict"), [((4, 4.1, 4.2), "rapid"), ((1, 1.05, 1.1), "kinship"), ((2, 4, 5), "undecided")]
+)
+def test_a_table_names_the_faster_system_only_if_the_runs_show_it(tmp_path, times, verdict):
+    add_times(tmp_path, "separate", "rapid-embedded", (2, 2.1, 2.2))
+    add_times(tmp_path, "separate", "kinship-raised", times)
+    assert TABLES["separate"](Results.read(tmp_path)).format().endswith(f"| {verdict} |")
+
+
+@pytest.mark.parametrize("name", ["headline", "peers"])
+def test_a_bootstrap_has_the_same_value_in_every_table(tmp_path, name):
+    add_times(tmp_path, "plain", "rapid-embedded", [9])
+    add_times(tmp_path, "peers", "zookeeper", [1])
+    add_times(tmp_path, "separate", "rapid-embedded", [2])
+    add_times(tmp_path, "setups", "rapid-embedded", [3], plan.RECOMMENDED)
+    add_times(tmp_path, "setups", "rapid-embedded", [4], replace(plan.RECOMMENDED, seeds="all"))
+    one, three, *_ = TABLES[name](Results.read(tmp_path)).rows
+    assert (one[1].values, one[-1].values, three[1].values) == ([2], [1], [3])
+
+
+def test_a_system_that_times_out_runs_once_at_that_size_and_set_up(tmp_path, monkeypatch):
+    slow, ran = {("memberlist", (250,), 3), ("rapid-embedded", (250,), "witness")}, []
+    bench.configure(parser := argparse.ArgumentParser())
+
+    def run_batch(batch, *_):
+        (step,) = batch.steps
+        asked, options = parser.parse_args(step.command[4:]), tuple(step.joining.as_options().items())
+        with open_store(tmp_path, "setups") as store:
+            for peer in asked.peers:
+                ran.append((peer.name, asked.nodes, asked.seeds))
+                planned = Plan("bootstrap", peer.name, "1", *asked.nodes, asked.runs, options)
+                ending = (FAILED, "timed out after 60 s") if ran[-1] in slow else (FAILED, "it has ended")
+                moments = [Moment("released", 0), Moment("failed", 60)]
+                store.end(store.begin(store.session(ORIGIN), planned), *ending, moments=moments)
+        return []
+
+    monkeypatch.setattr(command, "run_batch", run_batch)
+    monkeypatch.setattr(command, "origin", lambda _: ORIGIN)
+    setup = Setup(tmp_path, Scale())
+    command._run_batches(list(plan_batches(setup, ["setups"], 2)), setup, ORIGIN, None)
+    assert len(set(ran)) == 20
+    assert {case for case in ran if ran.count(case) == 1} == slow
+    assert "| 250, witness, encrypted | not within 60 s | - | - | - |" in report(tmp_path)[0]
 
 
 class TestPages:
@@ -243,10 +297,13 @@ class TestPlan:
         batches = plan_batches(setup, list(PARTS), 2)
         steps = [(batch.part, step) for batch in batches for step in batch.steps if step.runs]
         for part, step in steps:
-            expected = None if part in ("noise", "one-core", "separate", "sizes", "stability") else inventory
+            is_local = part in ("noise", "one-core", "separate", "setups", "sizes", "stability")
+            expected = None if is_local else inventory
             arguments = step.command[step.command.index("bench") + 1 :]
             assert str(parser.parse_args(arguments).inventory) == str(expected)
-        runs = [(part, run) for part, step in steps for run in step.runs]
+        runs = [(part, run) for part, step in steps for run in step.runs if part != "setups"]
+        setups = [(step.joining, run) for part, step in steps for run in step.runs if part == "setups"]
+        assert len(setups) == len(set(setups)) == 2 * 2 * (3 * 3 + 1)
         # six systems twice: four sizes of the lifecycle, four faults, a restart and the cold bootstrap;
         # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three;
         # then the spread bootstrap of two, and seven sizes and two lasting faults of three;
@@ -279,7 +336,7 @@ class TestCommand:
             ]
             part = Part("", lambda *_: (([step], 1) for step in steps), repeats=False)
             monkeypatch.setitem(plan.PARTS, "cold", part)
-            monkeypatch.setattr(command, "origin", lambda _: replace(ORIGIN, code=code))
+            monkeypatch.setattr(command, "origin", lambda _: replace(ORIGIN, code=code, dirty="+" in code))
             return command.main(["--parts=cold", f"--out={tmp_path}", *options.split()])
 
         return run
@@ -300,6 +357,17 @@ class TestCommand:
         assert "the code aaaa, but now it is bbbb" in capsys.readouterr().err
         assert run("true", code="bbbb", options="--again") == 0
         assert [run.origin.code for run in read_runs(tmp_path / "cold")] == ["bbbb"]
+
+    def test_the_docs_are_updated_only_from_a_commit_and_with_all_systems(self, run, tmp_path, monkeypatch):
+        (page := tmp_path / "page.md").write_text(before := "<!-- figures: peers -->\n<!-- end -->")
+        monkeypatch.setattr(command, "PAGES", [page])
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        assert run("true", options="--update-docs") == 2
+        monkeypatch.setattr(command, "install", lambda *_: [])
+        assert run("true", options="--update-docs --again", code="aaaa+1234") == 2
+        assert page.read_text() == before
+        assert run("true", options="--update-docs") == 0
+        assert "| 2.5 |" in page.read_text()
 
     def test_a_step_beyond_the_time_budget_is_skipped(self, run, tmp_path, capsys):
         run("touch ran", options="--minutes=1", seconds=61)
