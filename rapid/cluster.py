@@ -537,8 +537,12 @@ class Cluster(Lifetime):
 
         Returned tasks and async context managers, such as connections, are not awaited. Other awaitables
         count as futures. A call waits up to 3 s for the previous future of its member, or of ``batch``, and
-        for other futures only during the first 3 s of a backlog. Futures never delay a call by 10 s or more:
-        after 3 s of such waits, late views are reported as one, which omits a member that came and went.
+        for other futures only during the first 3 s of a backlog.
+
+        Every join and every removal is reported, in order, however slow the futures are. Late views are
+        merged where that hides neither, so futures delay a call by less than 10 s. If members come and go
+        faster than the futures end, the delay grows instead, and the library warns. Calls that fall more than
+        1,024 changes behind skip to the newest view, and miss the members that came and went meanwhile.
 
         Closing this member stops the callbacks without calling ``removed``. A running callback gets one
         second to finish.

@@ -274,6 +274,10 @@ class Reader:
             waiting.extend((feed.published, now, later) for later in feed.since_view)
         self.wake()
 
+    def peek(self) -> Change | None:
+        """Return the oldest waiting change without taking it."""
+        return self._waiting[0][2] if self._waiting else None
+
     def take(self) -> Change | None:
         """Return the next change; None when there is none yet, or when the changes have ended."""
         feed = self._feed

@@ -19,8 +19,6 @@ from rapid.views.view import View
 
 FUTURE_GRACE = 3.0
 """Seconds that ``watch`` waits for an awaitable other than a coroutine. It may last as long as its member."""
-LONGEST_DELAY = 9.9
-"""Seconds that futures may delay a call. Only a restart gets there: it has two calls for one address."""
 
 
 def is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
@@ -38,8 +36,8 @@ class ReturnedFutures:
 
     A future is *settled* when it is done, or after ``FUTURE_GRACE``. A call is *due* while it waits its turn.
 
-    A call waits until the previous future of its member, or of ``batch``, has settled. These waits cannot add
-    up: the futures of earlier views settle within one grace, and ``Lag.catch_up`` merges late views.
+    A call waits until the previous future of its member, or of ``batch``, has settled. These waits add up
+    only while members come and go, because ``Lag.catch_up`` merges other late views.
 
     Programs also rely on short futures of different members running one at a time. So a call waits for any
     future until the waits total ``FUTURE_GRACE``, unless its callback has an overdue future or a removal is
@@ -52,8 +50,6 @@ class ReturnedFutures:
         """The view that the pending callbacks report."""
         self._waited = 0.0
         """The seconds spent waiting for returned futures since the callbacks last caught up."""
-        self._limit = LONGEST_DELAY
-        """The value of ``_waited`` at which the pending callbacks wait no longer."""
         self._previous: dict[Endpoint | None, asyncio.Future[None]] = {}
         """For each member with an unsettled future, a future for its settling. None is ``batch``."""
         self._overdue: dict[asyncio.Future[Any], object] = {}
@@ -65,15 +61,14 @@ class ReturnedFutures:
         """Whether the waits for futures, and not just slow callbacks, have caused the present backlog."""
         return self._waited >= FUTURE_GRACE
 
-    def on_change(self, view: View | None, delay: float, *, had_caught_up: bool) -> None:
-        """Record the view that the next callbacks report, and the seconds that it has waited for them."""
+    def on_change(self, view: View | None, *, had_caught_up: bool) -> None:
+        """Record the view that the next callbacks report."""
         self._view, self._waited = view, 0.0 if had_caught_up else self._waited
-        self._limit = max(0.0, self._waited - delay) + LONGEST_DELAY
 
     async def wait_before(self, call: Call) -> None:
         """Delay a call until the previous future of the same member, or of ``batch``, has settled."""
         if (settled := self._previous.get(_find_key(call))) is not None:
-            await self._wait([settled], self._limit - self._waited)
+            await self._wait([settled], FUTURE_GRACE)
 
     async def wait_after(self, call: Call, result: Awaitable[Any], due: Collection[Call]) -> None:
         """Wait for the awaitable that a call has returned. ``due`` has the remaining calls of its view."""

@@ -14,49 +14,65 @@ SLOW_CALL = 30.0
 """Seconds after which an awaited callback gets a warning, because all later calls wait for it."""
 FAR_BEHIND = 30.0
 """Seconds that a change may wait for its calls without a warning."""
+LONGEST_DELAY = 10.0
+"""The same, if the calls have waited for returned futures."""
 MERGE_AFTER = 3.0
 """Seconds that a view must have waited before ``watch`` may merge it with the later views."""
 
 
 class Lag:
-    """Warns once if the calls of one subscription fall far behind the changes."""
+    """Warns, once for each cause, if the calls of one subscription fall far behind the changes."""
 
     def __init__(self, feed: Feed, reader: Reader) -> None:
         self._feed, self._reader = feed, reader
         self._newest, self._since = -1, 0.0
         """A change's number and a time at which it was the newest. All changes up to it are that old."""
-        self._has_warned = False
+        self._arrived_at = 0.0
+        self._advised: set[str] = set()
         self._callback: object = None
         self.view: View | None = None
         """The view that :meth:`catch_up` has returned last."""
 
-    def check(self, callback: object) -> None:
-        """Warn if the change that ``callback`` is about to receive has waited for over ``FAR_BEHIND``."""
+    def check(self, callback: object, *, by_futures: bool = False) -> None:
+        """Warn if the change that ``callback`` is about to receive has waited too long."""
         self._callback = callback
-        if self._reader.taken > self._newest:
+        if by_futures and (seconds := clock() - self._arrived_at) >= LONGEST_DELAY:
+            self._warn(seconds, "views come faster than the calls' futures end; start long work as a task")
+        elif self._reader.taken > self._newest:
             self._newest, self._since = self._feed.published, clock()
         elif (seconds := clock() - self._since) > FAR_BEHIND:
             self._warn(seconds, "start long work as a task, or use cluster.views(newest_only=True)")
 
     def catch_up(self, change: Change, *, may_merge: bool) -> Change:
-        """Return the change that was just taken; if it may and is late, as one with all waiting views."""
+        """Return the change that was just taken; if it may and is late, as one with the next views."""
         if not isinstance(change, ViewChange | ViewGap):
             return change
+        delay, before, self.view = self._reader.delay, self.view, change.view
+        self._arrived_at = clock() - delay
+        if before is None or not (may_merge and delay > MERGE_AFTER):
+            return change
+        first = change.view.since(before) if isinstance(change, ViewGap) else change
+        joined, removed = first.joined, first.removed
         with self._feed.lock:
-            delay = self._reader.delay
-            waiting = iter(self._reader.take, None) if may_merge and delay > MERGE_AFTER else ()
-            views = [one for one in (change, *waiting) if isinstance(one, ViewChange | ViewGap)]
-        before, self.view = self.view, views[-1].view
-        if before is None or len(views) == 1:
-            return views[-1]
+            while (later := self._reader.peek()) is not None:
+                later = later.view.since(self.view) if isinstance(later, ViewGap) else later
+                # a change reports its removals first, so a removal after a join has to begin the next one
+                is_out_of_order = joined and isinstance(later, ViewChange) and later.removed
+                if is_out_of_order or self._reader.take() is None:
+                    break
+                if isinstance(later, ViewChange):
+                    self.view, joined, removed = later.view, joined + later.joined, removed + later.removed
+        if self.view is change.view:
+            return change
         self._warn(delay, "watch reports the waiting views as one; to get each, await the future yourself")
-        merged = self.view.since(before)
-        causes = {gone.node_id: gone for one in views if isinstance(one, ViewChange) for gone in one.removed}
-        return replace(merged, removed=tuple(causes.get(gone.node_id, gone) for gone in merged.removed))
+        newest = {member.endpoint: member for member in self.view.members}
+        joined = tuple(newest[member.endpoint] for member in joined)
+        return replace(self.view.since(before), joined=joined, removed=removed)
 
     def _warn(self, seconds: float, remedy: str) -> None:
-        if not self._has_warned:
-            self._has_warned, name, seconds = True, repr(self._callback), round(seconds, 1)
+        if remedy not in self._advised:
+            self._advised.add(remedy)
+            name, seconds = repr(self._callback), round(seconds, 1)
             log.report(
                 WARNING, "a subscriber has fallen behind", callback=name, seconds=seconds, remedy=remedy
             )

@@ -202,8 +202,8 @@ class Subscription:
         change = await anext(self._changes)
         if self._watches is not None:
             may_merge = self._futures.is_behind and not had_caught_up
-            delay, change = self._changes.delay, self._lag.catch_up(change, may_merge=may_merge)
-            self._futures.on_change(self._lag.view, delay, had_caught_up=had_caught_up)
+            change = self._lag.catch_up(change, may_merge=may_merge)
+            self._futures.on_change(self._lag.view, had_caught_up=had_caught_up)
         self._due.extend(self._list_calls(change))
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
@@ -225,7 +225,7 @@ class Subscription:
         with _admit(self._watches, callback) as is_admitted:
             if not is_admitted:
                 return True
-            self._lag.check(callback)
+            self._lag.check(callback, by_futures=self._futures.is_behind)
             self._running = object()
             _origin.set(self._running)
             result, error = await attempt(callback, argument, is_awaited=is_awaited)

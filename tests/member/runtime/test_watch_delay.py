@@ -17,10 +17,41 @@ SHORT = (0.0, 0.3, 1.0, 2.0, 2.9)
 LONG = (3.5, 8.0, 1000.0)
 
 
+def list_events(change):
+    return [(kind, one.node_id) for kind in ("removed", "joined") for one in getattr(change, kind)]
+
+
+def count_late_warnings(network):
+    return sum("futures end" in one["remedy"] for one in find_warnings(network, "has fallen behind"))
+
+
+@pytest.mark.parametrize("has_batch", [False, True])
+@virtual
+async def test_slow_futures_hide_no_short_lived_member(network, has_batch):
+    (watcher, *_), calls, expected = await network.start(3), [], []
+
+    def write(*events):
+        calls.extend(events)
+        return asyncio.gather(asyncio.sleep(2))
+
+    watcher.watch(
+        joined=lambda one: write(("joined", one.node_id)),
+        removed=lambda one: write(("removed", one.node_id)),
+        batch=(lambda _: write()) if has_batch else None,
+    )
+    for _ in range(12):
+        worker = await network.add()
+        expected += [("joined", worker.node_id), ("removed", worker.node_id)]
+        await worker.leave()
+    await asyncio.sleep(60)
+    assert calls[3:] == expected
+    assert count_late_warnings(network) == 1
+
+
 @pytest.mark.parametrize("durations", [SHORT, SHORT * 3 + LONG, LONG], ids=["short", "mixed", "long"])
-@pytest.mark.parametrize("reuses_addresses", [False, True])
+@pytest.mark.parametrize("churn", ["rare", "new addresses", "same addresses"])
 @virtual(seeds=2)
-async def test_futures_of_any_duration_keep_order_and_pace(network, durations, reuses_addresses):
+async def test_futures_of_any_duration_keep_order_and_pace(network, durations, churn):
     (watcher, *others), chance = await network.start(4), random.Random(network.seed)
     arrivals, calls, pool, begun = {}, [], {}, defaultdict(list)
 
@@ -40,23 +71,28 @@ async def test_futures_of_any_duration_keep_order_and_pace(network, durations, r
 
     def batch(change):  # the last call of its view, and so the latest
         assert set(pool.values()) == set(change.view.members)
+        reported.extend(list_events(change))
         calls.append((change.view.version, network.now))
         return write(None)
 
+    happened, reported = [], []
+    watcher.subscribe(lambda change: happened.extend(list_events(change)))
     watcher.subscribe(lambda change: arrivals.setdefault(change.view.version, network.now) and None)
     watcher.watch(joined=store, updated=store, removed=remove, batch=batch)
     for step in range(30):
-        if chance.random() < 0.2:
+        if step == 15 if churn == "rare" else chance.random() < 0.3:
             await (leaver := others.pop(chance.randrange(3))).leave()
-            others.append(await network.add(leaver.endpoint if reuses_addresses else None))
+            others.append(await network.add(leaver.endpoint if churn != "new addresses" else None))
         else:
             await chance.choice(others).update(metadata={"step": str(step)})
         await asyncio.sleep(chance.choice((0, 0, 0.1, 0.5, 2)))
-    await asyncio.sleep(10)
+    await asyncio.sleep(60)
 
+    assert reported == happened
     assert (set(pool.values()), watcher.stats["callbacks_failed"]) == (set(watcher.view.members), 0)
-    for version, arrival in arrivals.items():
-        assert next(at for reported, at in calls if reported >= version) - arrival < 10
+    delay = max(next(at for seen, at in calls if seen >= view) - since for view, since in arrivals.items())
+    assert delay < 10 or churn != "rare"
+    assert count_late_warnings(network) == (delay >= 10)
     for futures in begun.values():
         for (start, seconds), (following, _) in itertools.pairwise(futures):
             assert following - start > min(seconds, 3) - 0.001
@@ -111,12 +147,13 @@ async def test_merged_views_still_report_a_restart_at_the_same_address(network):
     for step in range(2):
         await other.update(metadata={"step": str(step)})
     await other.leave()
-    await (await network.add()).leave()
+    await (visitor := await network.add()).leave()
     successor = await network.add(other.endpoint)
     await asyncio.sleep(4)
     release.set()
     await asyncio.sleep(1)
-    assert calls[3:] == [("removed", other.node_id), ("joined", successor.node_id)]
+    visit = ("joined", visitor.node_id), ("removed", visitor.node_id)
+    assert calls[3:] == [("removed", other.node_id), *visit, ("joined", successor.node_id)]
 
 
 @virtual
