@@ -4,6 +4,7 @@ import os
 import re
 import signal
 import socket
+import time
 from contextlib import ExitStack
 
 import pytest
@@ -33,6 +34,10 @@ def application(environ, start_response):
 
 start_member(job)
 """
+SLOW_IMPORT = """
+while not Path("loaded").exists():
+    time.sleep(0.02)
+"""
 WARNING = "uWSGI is not configured for a member"
 
 pytestmark = pytest.mark.timeout(400)
@@ -40,8 +45,8 @@ pytestmark = pytest.mark.timeout(400)
 
 @pytest.fixture
 def serve(start, tmp_path):
-    def serve(ini):
-        (tmp_path / "wsgi.py").write_text(RECIPE.replace("/run/shop", str(tmp_path / "shop")) + SITE)
+    def serve(ini, site=SITE):
+        (tmp_path / "wsgi.py").write_text(RECIPE.replace("/run/shop", str(tmp_path / "shop")) + site)
         (tmp_path / "uwsgi.ini").write_text(ini)
         # at a reload, the wheel of uWSGI would run the interpreter outside its environment
         interpreter = ENVIRONMENTS / "hosts/bin/python"
@@ -57,7 +62,6 @@ def test_uwsgi_workers_leave_at_a_reload_and_at_a_stop(serve, tmp_path):
         changes, server, removals = watcher.changes(4 * WITHIN), serve(INI), []
         for number, ending in enumerate((signal.SIGHUP, signal.SIGTERM), 1):
             watcher.wait_for(size=4, timeout=4 * WITHIN)
-            # a worker that is still loading misses the signal, and is killed a minute later
             wait_until(
                 lambda workers=3 * number: server.log.count("print:loaded") == workers,
                 lambda: server.log,
@@ -97,6 +101,25 @@ def test_uwsgi_finishes_its_requests_at_a_stop_and_its_workers_leave(serve, tmp_
         assert server.wait(4 * WITHIN) == 0
         wait_until(lambda: len(removals) == 3, lambda: server.log)
     assert [removal.left for removal in removals] == [True] * 3, server.log
+
+
+@pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGHUP], ids=["stop", "reload"])
+def test_uwsgi_workers_that_are_still_loading_leave(serve, tmp_path, ending):
+    seeds = discovery.directory(tmp_path / "shop")
+    with blocking.Cluster("127.0.0.1:0", seeds=seeds, cluster_name="shop") as watcher:
+        server, removals = serve(INI, SITE + SLOW_IMPORT), []
+        watcher.subscribe(lambda change: removals.extend(getattr(change, "removed", ())))
+        watcher.wait_for(size=4, timeout=4 * WITHIN)
+        server.send_signal(ending)
+        wait_until(lambda: re.search("graceful shutdown|gracefully killing", server.log), lambda: server.log)
+        time.sleep(1)  # the import outlasts the master's signals
+        (tmp_path / "loaded").touch()
+        wait_until(lambda: len(removals) == 3, lambda: server.log)
+        assert [removal.left for removal in removals] == [True] * 3, server.log
+        if ending == signal.SIGHUP:
+            watcher.wait_for(size=4, timeout=4 * WITHIN)
+            server.send_signal(signal.SIGTERM)
+        assert server.wait(4 * WITHIN) == 0
 
 
 @pytest.mark.parametrize("omitted", ["lazy-apps", "lazy-apps|master"])
