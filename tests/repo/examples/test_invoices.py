@@ -17,8 +17,8 @@ import httpx
 import pytest
 
 from tests.support.ports import free_endpoints, free_ports
-from tests.support.processes import run_command, started_on_loop
-from tests.support.waiting import until
+from tests.support.processes import run_command, started, started_on_loop
+from tests.support.waiting import until, wait_until
 
 pytestmark = [pytest.mark.postgres, pytest.mark.linux]
 
@@ -31,6 +31,12 @@ CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql
 AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NEW; END';
 CREATE TRIGGER gate BEFORE INSERT ON invoices FOR EACH ROW EXECUTE FUNCTION wait()"""
 """Lets the test hold each transaction between its two tables."""
+PGBOUNCER = """[databases]
+postgres = host={folder} user=shop pool_size=40
+[pgbouncer]
+unix_socket_dir = {folder}
+auth_type = any
+"""
 
 
 class Trial:
@@ -116,6 +122,29 @@ def database():
             yield f"postgresql://shop@/postgres?host={folder}", restart
         finally:
             control("stop", "-m", "immediate")
+
+
+@pytest.fixture
+def pgbouncer(database):
+    """Yield the URL of a PgBouncer in its default mode."""
+    if not (found := shutil.which("pgbouncer") or shutil.which("/usr/sbin/pgbouncer")):
+        pytest.skip("needs pgbouncer")
+    url, _ = database
+    folder = Path(url.partition("host=")[2])
+    (folder / "pgbouncer.ini").write_text(PGBOUNCER.format(folder=folder))
+    with started(found, "-q", "pgbouncer.ini", cwd=folder, user="nobody" if os.geteuid() == 0 else None):
+        wait_until((folder / ".s.PGSQL.6432").exists)
+        yield f"{url}&port=6432"
+
+
+async def test_a_reused_connection_has_both_timeouts_behind_pgbouncer(pgbouncer):
+    from examples.invoices import TABLES, Shard, create_pool
+
+    async with create_pool(pgbouncer) as pool:
+        await pool.execute(TABLES)
+        assert await Shard(pool).add(7, str(uuid4()), 1200) == 1
+        assert await pool.fetchval("SHOW idle_in_transaction_session_timeout") == "5s"
+        assert await pool.fetchval("SHOW statement_timeout") == "3s"
 
 
 async def connect(url):
