@@ -1,7 +1,8 @@
-"""Replicas divide a list of targets that changes. Edit the file, one target on each line, while they run:
+"""Replicas divide a list of targets that changes. Edit the file, one target on each line, while they run.
 
-python examples/scraper.py targets.txt 127.0.0.1:7400
-python examples/scraper.py targets.txt 127.0.0.1:7401 127.0.0.1:7400
+Start three, each with its own address and then the same seeds. A single replica needs no seeds:
+
+python examples/scraper.py targets.txt 127.0.0.1:7400 127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402
 """
 
 import asyncio
@@ -46,8 +47,10 @@ async def main(file: str, listen: str, *seeds: str) -> None:
     def list_targets() -> list[str]:
         return Path(file).read_text(encoding="utf-8").split()
 
-    metadata = {"role": "scraper"}
-    async with rapid.Cluster(listen, seeds=seeds, cluster_name="scrapers", metadata=metadata) as cluster:
+    metadata, majority = {"role": "scraper"}, len(seeds) // 2 + 1
+    async with rapid.Cluster(
+        listen, seeds=seeds, bootstrap_expect=majority, cluster_name="scrapers", metadata=metadata
+    ) as cluster:
         await divide(cluster, list_targets, scrape)
 
 

@@ -13,7 +13,8 @@ counters: dict[int, Counter[str]] = {}
 
 def member() -> rapid.Cluster:
     seeds = os.environ.get("SEEDS", "").split()
-    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="tenants")
+    listen, majority = os.environ.get("LISTEN", "127.0.0.1:0"), len(seeds) // 2 + 1
+    return rapid.Cluster(listen, seeds=seeds, bootstrap_expect=majority, cluster_name="tenants")
 
 
 async def save(shard: int) -> bytes:

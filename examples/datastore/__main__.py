@@ -1,7 +1,8 @@
 """A server of the store, that leads when the views say so. See README.md beside this file.
 
-python -m examples.datastore 127.0.0.1:7400 127.0.0.1:7500 127.0.0.1:7500,127.0.0.1:7501,127.0.0.1:7502
-python -m examples.datastore 127.0.0.1:7401 127.0.0.1:7501 127.0.0.1:7500,... 127.0.0.1:7400
+python -m examples.datastore LISTEN DATA_ADDRESS ALL_DATA_ADDRESSES SEED...
+
+Give all servers the same seeds, so that they cannot form two clusters.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from examples.datastore.server import Server
 
 
 async def main(listen: str, data: str, servers: str, *seeds: str) -> None:
-    cluster = rapid.Cluster(listen, seeds=seeds, metadata={"role": "store", "data": data})
+    metadata, majority = {"role": "store", "data": data}, len(seeds) // 2 + 1
+    cluster = rapid.Cluster(listen, seeds=seeds, bootstrap_expect=majority, metadata=metadata)
     async with Server(data, servers.split(",")) as server, cluster:
         await follow(cluster, server, lambda leader: print(f"{leader} serialises", flush=True))
 

@@ -1,7 +1,8 @@
-"""Shards that follow the members. From a checkout, with the extra `declarative`, in several terminals:
+"""Shards that follow the members. Run this from a checkout, with the extra `declarative`.
 
-python -m examples.placement /tmp/placement.sqlite 127.0.0.1:7400
-python -m examples.placement /tmp/placement.sqlite 127.0.0.1:0 127.0.0.1:7400
+Start three members, each with its own address and then the same seeds. A single member needs no seeds:
+
+python -m examples.placement /tmp/placement.sqlite 127.0.0.1:7400 127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ async def main(path: str, listen: str, *seeds: str) -> None:
         print(f"{shard} is mine as of view {token.version}", flush=True)
         await asyncio.Event().wait()
 
-    async with rapid.Cluster(listen, seeds=seeds, metadata={"capacity": "120"}) as cluster:
+    metadata, majority = {"capacity": "120"}, len(seeds) // 2 + 1
+    async with rapid.Cluster(listen, seeds=seeds, bootstrap_expect=majority, metadata=metadata) as cluster:
         print(f"I am {cluster.endpoint}; Ctrl-C to leave", flush=True)
         try:
             async with working(cluster, path, work):

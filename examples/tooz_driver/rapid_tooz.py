@@ -1,9 +1,12 @@
 """A tooz driver for URLs such as ``rapid://10.0.0.1:7400,10.0.0.2:7400?listen=10.0.0.9:0``.
 
-Run three voters with ``python -m rapid_tooz LISTEN SEED...``. Each process that uses the driver joins them as
-one member without a vote. Locks and leaderships are Rapid's locks; tooz cannot cancel a holder, so call
-``is_still_owner()`` before a step that cannot be undone. Every process knows the groups, while a membership
-is kept by its own process and ends with it. Capabilities must fit into JSON.
+Run three voters with ``python -m rapid_tooz LISTEN SEED...``. Give each of them all three addresses as seeds,
+or a voter that restarts can found a second cluster, which grants the same locks.
+
+Each process that uses the driver joins the voters as one member without a vote. Locks and leaderships are
+Rapid's locks; tooz cannot cancel a holder, so call ``is_still_owner()`` before a step that cannot be undone.
+Every process knows the groups, while a membership is kept by its own process and ends with it. Capabilities
+must fit into JSON.
 
 The only option is ``listen``. Between hosts, give all processes the same ``RAPID_SECRET``.
 """
@@ -74,10 +77,12 @@ class Process:
         tls = rapid.TLS.from_environment(required=False)
         if tls is None and not listen.startswith(("127.", "localhost:", "[::1]")):
             logging.getLogger(__name__).warning("listening on %s without TLS: set RAPID_SECRET", listen)
+        expected = len(seeds) // 2 + 1 if votes else 1
+        cluster = blocking.Cluster(
+            listen, seeds=seeds, bootstrap_expect=expected, votes=votes, settings=settings, tls=tls
+        )
         with ExitStack() as stack:
-            cluster = stack.enter_context(
-                blocking.Cluster(listen, seeds=seeds, votes=votes, settings=settings, tls=tls)
-            )
+            stack.enter_context(cluster)
             self.locks = stack.enter_context(blocking.locks(cluster, "tooz"))
             self._peers = stack.enter_context(blocking.messages(cluster, "tooz", self._answer))
             for group in self.list_groups():

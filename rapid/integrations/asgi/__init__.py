@@ -111,7 +111,10 @@ def accepts_events(scope: Scope) -> bool:
 
 
 class ShardMiddleware:
-    """Serves each HTTP request on the member that owns its key, whichever replica received it.
+    """Serves each HTTP request on the member that owns its key, whichever replica received it::
+
+        app = FastAPI(lifespan=lifespan(member))
+        app.add_middleware(ShardMiddleware, key="/tenants/{tenant}")
 
     The application's lifespan must put a started :class:`rapid.Cluster` in its state as ``rapid_cluster``, as
     :func:`rapid.integrations.fastapi.lifespan` does. A replica owns shards only after its start-up, and hands
@@ -127,60 +130,17 @@ class ShardMiddleware:
     A request that was not executed gets 503 and is safe to retry. One whose outcome is unknown gets 504. The
     header ``Rapid-Outcome`` marks both.
 
-    WebSockets and streams are forwarded in both directions, with flow control. They are cancelled when their
-    shard moves or its owner fails, and a WebSocket is then closed with code 1012.
-
-    The application on the owner sees its client's disconnect, and its exceptions reach its own handlers.
-    Sentry and OpenTelemetry get each exception once, and their traces continue on the owner.
-
-    **Reloads.** When gunicorn reloads, it stops all old workers before the new ones are ready to receive
-    state. If an agent remains in the cluster, the last owner waits up to ``handoff_timeout`` for a new
-    worker. Without an agent, pass ``successor_timeout="10s"``; a shutdown of the whole service then also
-    waits 10 s.
-
-    **Expired leases.** An owner whose lease expires cancels its requests, so they get 504 before ``timeout``.
-    That can happen on a busy machine, especially while one of three replicas is down and each renewal needs
-    both survivors.
-
-    **Forwarded connections.** A forwarded connection buffers at most 256 KiB, or one message, in each
-    direction. A member serves up to 16,384 forwarded connections, and refuses more with 503.
+    WebSockets and streams are forwarded in both directions, with flow control, and the application sees its
+    client's disconnect.
 
     - If the shard moves, or its owner is removed or does not answer for 10 s, a WebSocket is closed with
       1012, or gets 504 during its handshake. An event stream ends, and any other response is cut off.
     - If the application raises an exception, a WebSocket is closed with 1011. A stream gets 500, or is cut
       off.
 
-    daphne cannot send these close codes, so its clients see 4012 and 4011. It also lacks lifespan events, so
-    the middleware runs the application's start-up code at the first request.
-
-    **Redirects.** To avoid forwarding connections, publish each replica's address, as in ``metadata={"url":
-    "http://10.0.0.5:8000"}``; a wildcard means the owner's host. Other replicas then redirect the client with
-    307. They still forward if they publish the same ``url``, if you pass ``redirect=False``, or if a
-    WebSocket has an ``Origin`` header, because browsers do not follow WebSocket redirects.
-
-    **Errors and traces.** Each sharded request has its own context variables on the owner, which its
-    exception handlers also see. Every middleware runs once, and only the receiving replica records a server
-    span and the metrics. Sentry and OpenTelemetry need no configuration, even with a mounted application or a
-    provider that is not global. With other tracers, the endpoint runs outside the receiving replica's span.
-    For a forwarded request:
-
-    - Sentry 2 and 3 give it its own scope on the owner, so an error carries the user, body and route of its
-      own request. Call ``set_user`` in an endpoint, a dependency or an inner middleware. The owner's span has
-      the operation ``rapid.forwarded``. Release health counts the request as two sessions.
-    - With FastAPI's own telemetry, the owner logs the exception once, even if the trace is not sampled. One
-      child span replaces FastAPI's spans for the dependencies and the endpoint.
-    - With OpenTelemetry but without that log, the owner's child span records the exception, unless the span
-      of a background task has done so.
-    - The owner writes the traceback to the log of uvicorn or Hypercorn, and to the library's log if that goes
-      elsewhere. When a stream fails, uvicorn on the receiving replica also logs an incomplete response.
-
-    If the receiving replica is the owner, the exception passes through the outer middleware to the server as
-    usual.
-
-    **Two applications in one directory.** Two applications in one cluster would receive each other's
-    requests. So if they share a directory, the second fails to start with a :class:`SettingsError`; see
-    ``application``. A Django site is recognized by the package of its settings. With ``ring=``, or with
-    frameworks other than Starlette, FastAPI and Django, only ``application`` is compared.
+    A key has one owner under the conditions of :func:`rapid.shards`. Write endpoints with ``async def``,
+    because a thread cannot be cancelled when the lease expires. ``docs/guides/fastapi.md`` covers reloads,
+    connection limits, daphne and tracing.
 
     Args:
         app: The ASGI application.
@@ -209,7 +169,7 @@ class ShardMiddleware:
         options: Further arguments of :func:`rapid.shards`, such as ``save``, ``restore`` and ``drain``.
 
     Raises:
-        SettingsError: An argument is not valid.
+        SettingsError: An argument is not valid, or another application uses the same directory.
     """
 
     def __init__(

@@ -300,7 +300,7 @@ SERVERS = {
     "balancer": balancer,
     "cache": cache,
     "datastore": datastore,
-    "fastapi": partial(replicas, quote("fastapi", "CurrentRing"), "", "GET", "/users/{}"),
+    "fastapi": partial(replicas, quote("fastapi", "def ask_owner"), "web", "GET", "/users/{}"),
     "tenants": partial(replicas, "from examples.tenants import app", "tenants", "POST", "/tenants/{}"),
     "orders": partial(
         replicas,
@@ -321,7 +321,7 @@ SERVERS = {
     ),
     "prices": partial(
         workers,
-        quote("fastapi", "def create_app") + "\napp = create_app(member, {})",
+        quote("fastapi", "def forget") + "\napp = create_app(member, {})",
         "PUT",
         "/prices/tea?price=1",
     ),

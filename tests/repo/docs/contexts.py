@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import secrets
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest import mock
@@ -48,6 +49,12 @@ async def a_cluster_with_a_secret(bench: PageRunner) -> None:
 async def a_shell_with_seeds(bench: PageRunner) -> None:
     """The variable SEEDS, as the commands of the recipes set it."""
     bench.stack.enter_context(mock.patch.dict(os.environ, SEEDS="127.0.0.1:7400"))
+
+
+async def the_web_service(bench: PageRunner) -> None:
+    """The page's earlier blocks can be imported as ``web``."""
+    sys.modules["web"] = bench.module
+    bench.stack.callback(sys.modules.pop, "web")
 
 
 OF_PAGES: dict[str, Callable[[PageRunner], Awaitable[None]]] = {

@@ -8,6 +8,7 @@ from .blocks import ROOT, python
 @pytest.mark.parametrize(
     ("guide", "mark", "example"),
     [
+        ("fastapi", "def ask_owner", "web"),
         ("grpc", "FollowingChannel", "grpc_replicas"),
         ("hash-rings", "def locate", "cache"),
         ("hash-rings", "def divide", "scraper"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ import pytest
 from fastapi.testclient import TestClient
 
 import rapid
+import rapid.testing
 from rapid import blocking
 from tests.support.waiting import wait_until
 
@@ -25,7 +27,7 @@ from .programs import defined_by
 
 LOCAL = rapid.Settings.local()
 PROGRAMS = {
-    "web": "CurrentRing",
+    "web": "def ask_owner",
     "shop": "from flask",
     "hooks": "from shop import cluster",
     "tasks": "from celery",
@@ -59,13 +61,15 @@ def agent(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> It
         yield cluster
 
 
+@pytest.mark.parametrize("agent", ["web"], indirect=True)
 def test_the_fastapi_service_finds_the_owner_of_a_user(agent: blocking.Cluster) -> None:
     with TestClient(import_module("web").app) as client:
-        size = client.get("/cluster").json()["size"]
-        found = client.get("/users/ann").json()
+        status = client.get("/cluster").json()
+        found = [client.get(f"/users/{user}").json() for user in range(20)]
         metrics = client.get("/metrics").text
-    assert size == 2
-    assert found["is_me"] == (found["owner"] != str(agent.endpoint))
+    assert status["size"] == 2
+    # the agent is in the ring, but takes no calls
+    assert found == [{"owner": status["endpoint"], "greeting": f"Hello, {user}"} for user in range(20)]
     assert "rapid_cluster_size 2.0" in metrics
 
 
@@ -117,6 +121,19 @@ def test_a_member_that_is_stopped_finishes_its_jobs_before_it_leaves(
     assert [one.metadata for one in updated.updated] == [{"role": "worker", "draining": "yes"}]
     assert [one.left for one in left.removed] == [True]
     assert printed[-2:] == [f"draining since view {updated.view.version}", "all jobs are done"]
+
+
+@rapid.testing.virtual
+async def test_no_stale_price_outlives_a_partition(network: rapid.testing.VirtualNetwork) -> None:
+    create_app, database = defined_by("fastapi.md", "def forget")["create_app"], {"tea": 3}
+    servers = await network.serve(3, lambda member: create_app(member, database))
+    a, _, c = (httpx2.AsyncClient(transport=httpx2.ASGITransport(s), base_url="http://shop") for s in servers)
+    assert (await c.get("/prices/tea")).json() == 3
+
+    network.partition(servers[2])
+    await a.put("/prices/tea?price=4")
+    await asyncio.sleep(15)
+    assert (await c.get("/prices/tea")).json() == 4
 
 
 async def test_the_probes_answer_before_the_member_has_started() -> None:
