@@ -88,6 +88,20 @@ def test_the_recipes_of_the_guide_follow_a_gap():
     VirtualNetwork().run(main)
 
 
+def test_the_pool_of_the_readme_has_a_client_before_joined_runs():
+    async def main(network):
+        (first, second, _), pool = await network.start(3), {}
+        define("README.md", "keep_connections")(first, pool)
+        assert not pool
+        client = define("README.md", "get_client")(pool, second.me)
+        await network.until(lambda: len(pool) == 3)
+        assert pool[second.endpoint] is client
+        await second.leave()
+        await network.until(lambda: client.is_closed)
+
+    VirtualNetwork().run(main)
+
+
 def test_the_balancer_of_the_guide_skips_a_sick_backend():
     async def main(network):
         is_well = True
