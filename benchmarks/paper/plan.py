@@ -31,6 +31,7 @@ RESULTS = "results.sqlite"
 IN_TURN = ", faults in turn"
 """Ends the stored description of a setup in which one system at a time meets a faulty link."""
 
+_SEEDS: tuple[int | str, ...] = (1, 3, ALL, WITNESS)
 _MEMBERS_PER_CORE = 50
 """For a comparison of systems. This library alone is also measured with twice as many."""
 _BYTES_PER_MEMBER = 60e6
@@ -208,7 +209,7 @@ def _separate(setup: Setup, number: int) -> Batches:
 
 def _setups(setup: Setup, number: int) -> Batches:
     here, options = replace(setup, inventory=None), {"settle": 0.5, "limit": 60}  # it needs one machine
-    for nodes, seeds in product((7,) if setup.scale.is_small else (100, 250), (1, 3, ALL, WITNESS)):
+    for nodes, seeds in product((7,) if setup.scale.is_small else (100, 250), _SEEDS):
         joining = Joining(seeds, encrypt=True)
         peers = [peer for peer in _list_compared(setup) if named(peer).supports(joining)]
         yield [_bench(here, "setups", ["bootstrap"], peers, nodes, number, nodes / 4, joining, **options)], 1
