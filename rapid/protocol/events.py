@@ -177,7 +177,8 @@ class Outranked(NamedTuple):
 
     def __str__(self) -> str:
         return (
-            f"no exclusive work runs here, because cluster {self.rival} at {self.contact} outranks this one"
+            f"no exclusive work runs here, because cluster {self.rival} at {self.contact} outranks this one;"
+            " if this lasts, give each service its own cluster_name, the same on all its members"
         )
 
 

@@ -184,6 +184,11 @@ def rivals_know_only_the_seed(plant: pytest.MonkeyPatch) -> None:
     plant.setattr(rivals.Rivals, "add_contact", nothing)
 
 
+def a_lost_seed_ends_the_relation(plant: pytest.MonkeyPatch) -> None:
+    """The members that a merge leaves behind forget the other cluster, although their seed is missing."""
+    plant.setattr(rivals.Rivals, "_has_lost_seed", nothing)
+
+
 def exhausted_observers_do_not_delegate(plant: pytest.MonkeyPatch) -> None:
     """An observer that cannot open a connection takes the joiner for silent."""
     plant.setattr(JoinHandler, "on_exhausted", nothing)

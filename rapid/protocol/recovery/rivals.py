@@ -25,7 +25,7 @@ from rapid.protocol.outputs import OtherClusterFound, OtherNameFound
 from rapid.protocol.recovery.embargo import embargo_time
 from rapid.protocol.recovery.gathering import number_seed
 from rapid.protocol.recovery.ranking import ClusterSummary, may_move, outranks
-from rapid.protocol.recovery.search import ECHO, STAND_IN, Search
+from rapid.protocol.recovery.search import ECHO, PROBED_AT_ONCE, STAND_IN, Search
 
 REMEMBERED = 16
 """How many other clusters are remembered."""
@@ -42,6 +42,8 @@ class _Record:
 
     first_heard: float
     related_until: float = -inf
+    named_until: float = -inf
+    """The end of the last embargo that a fellow member has begun because of that cluster."""
     reported: bool = False
     retry_at: float = -inf
     backoff: float = 0.0
@@ -69,6 +71,11 @@ class Rivals:
         """Record that this process has joined a cluster, or founded it."""
         if (record := self._records.get(cluster_id)) is not None:
             record.reported = False
+            old = self._context.configuration
+            if old is not None and old.cluster_id != cluster_id and not self._context.options.cluster_name:
+                # this member may have been the only link to those that stay behind
+                for address in [one for one in old.endpoints if one != self._context.me][:PROBED_AT_ONCE]:
+                    self._context.probe_without_position(address)
         self._destination = None
         self.unsettle(now)
 
@@ -100,7 +107,11 @@ class Rivals:
         seeds = [one for one in context.seeds if one == peer or (not as_seed and number == number_seed(one))]
         record.seeds |= dict.fromkeys(seeds, peer)
         is_direct = bool(seeds) or self._is_related(peer, theirs.cluster_id)
-        has_reason = self._misses_seed(record) or is_direct
+        may_be_split = (is_known or now < record.named_until) and self._has_lost_seed()
+        if theirs.cluster_id == context.former_cluster and not is_direct:
+            may_be_split = True
+            self._search.forget_members()
+        has_reason = self._misses_seed(record) or is_direct or may_be_split
         if is_known or as_seed or has_reason:
             if has_reason or as_seed:
                 record.related_until = now + embargo_time(context.settings)
@@ -143,6 +154,10 @@ class Rivals:
         may_try = self._may_try(rival, now)
         if has_reason or (may_try and self._context.embargo.recent):
             self.introduce(contact, rival, now, probe=may_try)
+        else:  # the member that links the two may be about to move or stop
+            until = self._record(rival, now).named_until = self._context.embargo.until
+            if self._search.may_add(contact):
+                self._search.watch(contact, until, now, ECHO)
 
     def introduce(self, contact: Endpoint, rival: ClusterId, now: float, *, probe: bool) -> None:
         """Start to watch a rival that another member has named. With ``probe``, probe ``contact`` now."""
@@ -201,6 +216,12 @@ class Rivals:
         context = self._context
         by_options = bool(context.options.cluster_name or context.options.merge)
         return by_options or peer in context.seeds or context.lineage.succeeds(cluster_id) is not None
+
+    def _has_lost_seed(self) -> bool:
+        """Return whether a seed is missing, which may have been the link to the rest of this service."""
+        context, view = self._context, self._context.configuration or ()
+        is_complete = bool(context.seeds) and all(seed in view for seed in context.seeds)
+        return context.has_discovery and (context.quorum_lost or not is_complete)
 
     def _misses_seed(self, record: _Record) -> bool:
         """Return whether a seed at which that cluster has answered is still listed, and not in this one.

@@ -93,6 +93,11 @@ class Search:
             self._contacts[contact] = until, number
             self.schedule(now)
 
+    def forget_members(self) -> None:
+        """Stop watching the contacts whose cluster this member has joined, to make room for others."""
+        view = self._context.configuration or ()
+        self._contacts = {one: watch for one, watch in self._contacts.items() if one not in view}
+
     def may_add(self, contact: Endpoint) -> bool:
         """Return whether this address is not watched yet, and :meth:`watch` has room for it."""
         return contact not in self._contacts and len(self._contacts) < PROBED_AT_ONCE

@@ -16,7 +16,7 @@ from rapid.simulation.random_worlds.forcing import FORCING, FORCING_EXTRAS, Forc
 from rapid.simulation.random_worlds.intruder import INTRUDER, Intruder
 from rapid.simulation.random_worlds.lasting_fault import LASTING_FAULT, LASTING_FAULT_EXTRAS, LastingFault
 from rapid.simulation.random_worlds.left_behind import LEFT_BEHIND, LeftBehind
-from rapid.simulation.random_worlds.merging import MERGING, Merging
+from rapid.simulation.random_worlds.merging import MERGING, SEED_LOST, Merging, SeedLost
 from rapid.simulation.random_worlds.mistaken import MISTAKEN, Mistaken
 from rapid.simulation.random_worlds.one_faulty import ONE_FAULTY, ONE_FAULTY_EXTRAS, OldFaults, OneFaulty
 from rapid.simulation.random_worlds.outcome import Outcome
@@ -43,7 +43,7 @@ KIND_BY_REMAINDER: dict[int, type[RandomWorld]] = {
     5: Reduced,
     25: Reduced,
     12: LeftBehind,
-    32: LeftBehind,
+    32: SeedLost,
     33: Mistaken,
     22: Restarts,
     24: PowerLoss,
@@ -73,6 +73,7 @@ ALL_FAULTS = (
     *ONE_FAULTY,
     *ONE_FAULTY_EXTRAS,
     *MERGING,
+    SEED_LOST,
     *FORCING,
     *FORCING_EXTRAS,
     *LEFT_BEHIND,

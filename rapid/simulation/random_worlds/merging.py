@@ -12,6 +12,7 @@ from rapid.protocol.outputs import Event, OtherClusterFound
 from rapid.settings import Settings
 from rapid.simulation.links import BLACK_HOLE, Link, LongTail
 from rapid.simulation.random_worlds.base import RandomWorld
+from rapid.simulation.random_worlds.one_owner import HEALED_WITHIN
 from rapid.simulation.world import World
 
 
@@ -150,6 +151,43 @@ class Merging(RandomWorld):
             self.on_found()
 
 
+class SeedLost(RandomWorld):
+    """The member that links two unnamed clusters moves, and those that it leaves behind lose their seed."""
+
+    stream = "seed lost"
+    shares = (1.0,)
+
+    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+        rng = self.rng
+        self.world = world = World(self.seed, Settings.lan(), make_node=make_node, canary=canary)
+        self.link, *self.older = world.add_members(8, seeds=["m0:7400"])
+        self.lost = world.add("seed:7400", seeds=[self.link])
+        seeds = rng.choice(([self.lost], [self.lost, Endpoint("w0", 7400)]))
+        self.workers = [world.add(f"w{number}:7400", seeds=seeds) for number in range(rng.randint(2, 4))]
+
+    def course(self) -> None:
+        rng, world, newer = self.rng, self.world, [self.link, self.lost, *self.workers]
+        world.start([self.link, *self.older])
+        world.run(10.0)
+        world.crash(self.link)
+        world.partition([self.older, newer])
+        for member in newer:
+            world.start(member)
+            world.run(1.5)
+        self.begin_fault(SEED_LOST)
+        stops = world.leave, world.crash, partial(world.crash, silent=True), world.restart
+        world.after(rng.uniform(0.0, 6.0), partial(rng.choice(stops), self.lost))
+        world.run(4.0)
+        world.heal()
+        if rng.random() < 0.5:
+            world.after(rng.uniform(2.0, 10.0), partial(rng.choice(stops), self.link))
+        world.run(HEALED_WITHIN)
+        # stricter than OneOwner, which excuses clusters that no seed links
+        if world.run_until(lambda: any(len(owners) > 1 for owners in self.work.workers().values()), 30.0):
+            world.violated("one owner", f"members that a merge has left behind work: {world.summary()}")
+
+
+SEED_LOST = "a seed is lost during a merge"
 MERGING: dict[str, Callable[[Merging], None]] = {
     "merge of healthy clusters": lambda w: None,
     "merge with a cluster without a quorum": Merging.lose_majority,

@@ -17,7 +17,7 @@ from rapid.simulation.random_worlds.forcing import Forcing
 from rapid.simulation.random_worlds.intruder import Intruder
 from rapid.simulation.random_worlds.lasting_fault import LastingFault
 from rapid.simulation.random_worlds.left_behind import LeftBehind
-from rapid.simulation.random_worlds.merging import Merging
+from rapid.simulation.random_worlds.merging import Merging, SeedLost
 from rapid.simulation.random_worlds.mistaken import Mistaken
 from rapid.simulation.random_worlds.one_faulty import OldFaults, OneFaulty
 from rapid.simulation.random_worlds.overloaded import Overloaded
@@ -41,6 +41,7 @@ KINDS = [
     OneFaulty,
     OldFaults,
     Merging,
+    SeedLost,
     Forcing,
     Mistaken,
     LeftBehind,
@@ -71,6 +72,7 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (OldFaults, 11),
     (Merging, 5),
     (Merging, 10),
+    (SeedLost, 0),
     (Forcing, 4),
     (Forcing, 6),
     (Forcing, 800059),
@@ -128,6 +130,7 @@ PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
     (mutants.only_named_clusters_are_joined, Restarts, "has not joined again", 16),
     (mutants.unrequested_replies_count, Intruder, "I[236]", 0),
     (mutants.rivals_know_only_the_seed, Reseeding, "one owner: .* in another cluster", 5),
+    (mutants.a_lost_seed_ends_the_relation, SeedLost, "one owner: .* left behind", 3),
     (mutants.exhausted_observers_do_not_delegate, OneFaulty, "admission", 13),
     (mutants.seeds_on_probation_name_departed_members, LastingFault, "admission", 4),
     (mutants.join_delay_is_not_reported, LeftBehind, "its application is not notified", 3),
