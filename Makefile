@@ -9,6 +9,8 @@ WORKERS ?= 4
 # the parts that `make test-rest` runs; see tests/support/parts.py
 REST ?= library project simulated real
 OPTIONS ?=
+# the systems that `make types` checks after this one
+OTHER_PLATFORMS ?= win32 darwin
 # 1 lets a target that runs as root install the Debian packages that it needs
 export INSTALL_SYSTEM_PACKAGES ?=
 
@@ -69,8 +71,7 @@ format: $(VENV)/.installed-lint
 ## mypy, strict and for each system, and whether the types of the public API are complete
 types: $(VENV)/.installed-dev
 	$(BIN)/mypy
-	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+	for platform in $(OTHER_PLATFORMS); do $(BIN)/mypy --platform $$platform --cache-dir .mypy_cache/$$platform || exit; done
 	PATH="$(abspath $(BIN)):$$PATH" $(BIN)/python -m scripts.public_types
 
 ## the manual as a site, in build/site

@@ -51,7 +51,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
-.PHONY: long-checks package check-package other-python compat neighbours hosts
+.PHONY: long-checks package check-wheel check-package other-python compat neighbours hosts
 
 ##@ Long checks
 
@@ -223,18 +223,20 @@ package: $(VENV)/.uv
 	rm -rf dist
 	$(UV) build --quiet --build-constraint $(LOCK)
 
-# what is built is built again elsewhere and compared; the wheel is tried where nothing of this directory is, and an
-# extra is added to it as the error messages say
-## the package, checked, built again, installed and tried
-check-package: package $(VENV)/.installed-package
+## the package, checked, installed into an empty environment and tried
+check-wheel: package $(VENV)/.installed-package
 	rm -rf build/tried
 	$(BIN)/twine check --strict dist/*
 	$(BIN)/python -m scripts.release.description dist/*.whl
-	$(BIN)/python -m scripts.release.archives dist
 	$(BIN)/python -m venv build/tried
 	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) dist/*.whl
-	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) --no-compile 'rapid-membership[bench]'
 	cd build/tried && bin/python -P ../../scripts/release/smoke.py
+
+# the extra is added as the error messages say
+## the same, then built again and compared, and tried with `rapid bench`
+check-package: check-wheel
+	$(BIN)/python -m scripts.release.archives dist
+	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) --no-compile 'rapid-membership[bench]'
 	build/tried/bin/python -P scripts/release/installed_bench.py
 
 # the wheel that `make package` has left, and the tests of what an interpreter could do otherwise

@@ -1,4 +1,4 @@
-"""What was installed works: `make check-package` runs this with the wheel and nothing else."""
+"""What was installed works: `make check-wheel` runs this with the wheel and nothing else."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ def test_the_parts_together_run_each_test_once():
         paths = (
             "tests/consensus/test_reduction.py",
             "tests/simulation/test_scenarios.py",
-            "tests/repo/release/test_make.py",
+            "tests/repo/release/test_lock.py",
             "tests/compat/test_ledger.py",
         )
         done = run_python("-m", "pytest", "--collect-only", "--quiet", *options, *paths, cwd=ROOT)

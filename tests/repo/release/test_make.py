@@ -43,6 +43,18 @@ def test_only_a_failure_of_this_library_fails_the_smoke_test(tmp_path, failing, 
     assert (done.returncode == 0, "kinship" in done.stderr) == (passes, passes)
 
 
+@pytest.mark.parametrize(
+    ("failing", "arguments", "passes"),
+    [("win32", [], False), ("darwin", [], False), ("--platform", ["OTHER_PLATFORMS="], True)],
+)
+def test_the_types_of_other_systems_are_checked_by_default(tmp_path, failing, arguments, passes):
+    write_program(tmp_path / "mypy", f'case "$*" in *{failing}*) exit 1;; esac')
+    write_program(tmp_path / "python", "true")
+    command = ["make", "-sf", ROOT / "Makefile", "-o", ".venv/.installed-dev", "BIN=.", "types", *arguments]
+    done = subprocess.run(command, cwd=tmp_path, env={"PATH": os.environ["PATH"]}, timeout=60, check=False)
+    assert (done.returncode == 0) == passes
+
+
 def run_ci(folder, script, *arguments, make='echo "output of $1"'):
     """Run a script of .ci in the folder, with this line in place of make."""
     shutil.copytree(ROOT / ".ci", folder / ".ci")
@@ -56,8 +68,9 @@ def run_ci(folder, script, *arguments, make='echo "output of $1"'):
 @pytest.mark.parametrize(
     ("script", "failing"),
     [
-        *(("run", one) for one in ("nothing", "lint", "demo", "types", "test", "REST=project", "compat")),
-        ("run", "REST=library"),
+        *(("run", one) for one in ("nothing", "lint", "demo", "types", "test", "docs", "check-wheel")),
+        *(("run", one) for one in ("REST=library project", "verify tests/release")),
+        *(("nightly", one) for one in ("REST=library", "types", "check-package", "behaviour")),
         *(("nightly", one) for one in ("nothing", "install", "REST=simulated", "REST=real", "bench-smoke")),
     ],
 )
