@@ -23,8 +23,8 @@ def _cases(folders, minutes, options=""):
     return Check(f'make verify-cases{options} PYTEST_FLAGS="{paths}"', minutes)
 
 
-def _paper(parts, minutes, options=""):
-    return Check(f'make paper PARTS={parts} OPTIONS="--runs 3{options}"', minutes)
+def _paper(parts, minutes, options="", runs=3):
+    return Check(f'make paper PARTS={parts} OPTIONS="--runs {runs}{options}"', minutes)
 
 
 def _compat(parts, minutes, releases=()):
@@ -67,10 +67,12 @@ FIGURES = {
     "availability": Check("make availability-tables", 2),
     "simulated": _paper("studies", 5),
     "peers": _paper("plain,peers,cold", 26),
-    "separate": _paper("separate", 27),
+    "separate": _paper("separate", 35, runs=5),
+    "setups": _paper("setups", 44),
     "one-core": _paper("one-core", 25),
     "sizes": Check('make paper PARTS=sizes OPTIONS="--runs 5"', 30),
     "faults": _paper("faults", 22),
+    "stability": _paper("stability", 31),
     "large": _paper("slowed", 25, " --peers none"),
     "busy": _paper("busy,throughput", 48),
     "work": _paper("exclusive,calls,locks", 11),
