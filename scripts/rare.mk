@@ -138,6 +138,7 @@ prometheus: $(VENV)/.installed-dev prometheus-servers
 ## placement, shared pools and the fencing recipe with a real PostgreSQL server
 postgres: $(VENV)/.installed-dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
+	@.ci/need pgbouncer:pgbouncer
 	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/features/work/test_shared_pools.py tests/features/work/test_libraries.py \
 		tests/repo/docs/test_fencing.py tests/repo/examples/test_invoices.py
 
