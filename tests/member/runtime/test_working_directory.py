@@ -55,8 +55,10 @@ async def test_seeds_that_appear_later_are_read(home, tmp_path, monkeypatch, kin
     loop = asyncio.get_running_loop()
 
     async def provide():
-        loop.call_soon_threadsafe(asked.set)
-        return await provider()
+        try:
+            return await provider()
+        finally:
+            loop.call_soon_threadsafe(asked.set)
 
     async with rapid.Cluster(ANY_PORT) as seed:
         joining = asyncio.create_task(count_members(seeds=provide))
