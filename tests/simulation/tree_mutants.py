@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from rapid.protocol.admission.cohort import Cohort
+from rapid.protocol.admission.cohort import SponsorTrees
 from rapid.protocol.admission.sponsor import Sponsor
 from rapid.protocol.epoch import convergecast
 
@@ -15,7 +15,7 @@ def wards_count_as_reached(plant):
 
 
 def broken_chains_are_not_repaired(plant):
-    plant.setattr(Cohort, "stranded", lambda cohort: [])
+    plant.setattr(SponsorTrees, "stranded", lambda cohort: [])
 
 
 def collection_never_times_out(plant):

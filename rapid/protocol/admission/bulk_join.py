@@ -40,7 +40,7 @@ from rapid.overlay.member import (
 from rapid.protocol.admission import replies
 from rapid.protocol.admission.cohort import Entry
 from rapid.protocol.admission.crowd import Crowd
-from rapid.protocol.admission.intake import Intake
+from rapid.protocol.admission.intake import JoinBatch
 from rapid.protocol.admission.sponsor import Sponsor
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
@@ -72,7 +72,7 @@ class BulkJoin:
         self._context = context
         self._answer = answer
         self.crowd = Crowd(2 * longest_wait(context.settings), SLOW * context.settings.join_attempt_timeout)
-        self._intake = Intake(context.settings, context.delays)
+        self._intake = JoinBatch(context.settings, context.delays)
         self._epoch: Epoch | None = None
         self._attempt: JoinAttempt | None = None
         self._followed: tuple[ClusterId | None, int] = None, 0
@@ -90,7 +90,7 @@ class BulkJoin:
         epoch = self._epoch
         if epoch is not None and (epoch.quorum_lost or epoch.configuration.level < LEVEL_SPONSORS):
             return 0
-        return self.crowd.size
+        return self.crowd.mass_join_size
 
     # -- requests of joiners
 
@@ -98,7 +98,7 @@ class BulkJoin:
         """Record a valid join request, and delay the next cut of joiners so that it includes this one."""
         if self.crowd.add(request, token, now):
             self._expect(request.sender, now)
-            self._settle(now)
+            self._flush_and_schedule(now)
 
     def keep_waiting(self, request: JoinRequest, token: Hashable | None, attempt: JoinAttempt) -> bool:
         """Tell a joiner to wait at this seed, which is still joining. Return False to turn it away."""
@@ -122,13 +122,13 @@ class BulkJoin:
             self._expect(joiner.endpoint, now)
             if self._epoch is not None and self._epoch.configuration.level >= LEVEL_ANNOUNCED_CROWDS:
                 sponsor.unannounced.append(Member(joiner.endpoint, joiner.node_id))
-        self._settle(now)
+        self._flush_and_schedule(now)
         return True
 
     def batch(self, joiner: Member, now: float) -> None:
         """Add a joiner to the next cut, after the cluster's only member has probed it."""
         self._intake.add(joiner, now)
-        self._settle(now)
+        self._flush_and_schedule(now)
 
     def withdraw(self, endpoint: Endpoint, node_id: NodeId, now: float) -> bool | None:
         """Try to drop a joiner that has given up. Return whether it may be admitted; None if unknown."""
@@ -160,14 +160,14 @@ class BulkJoin:
         else:
             for joiner in joiners:
                 self._intake.expect(joiner.endpoint, now)
-        self._settle(now)
+        self._flush_and_schedule(now)
 
     # -- probes and time
 
     def on_answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
         if self._sponsor is not None:
             self._sponsor.on_answered(endpoint, node_id, now)
-            self._settle(now)
+            self._flush_and_schedule(now)
 
     def on_refused(self, endpoint: Endpoint) -> None:
         if self._sponsor is not None:
@@ -176,7 +176,7 @@ class BulkJoin:
     def on_health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
         if self._sponsor is not None:
             self._sponsor.on_health_checked(endpoint, node_id, passed, now)
-            self._settle(now)
+            self._flush_and_schedule(now)
 
     def wake(self, now: float) -> None:
         if now < self.due:
@@ -192,7 +192,7 @@ class BulkJoin:
         if now >= self._intake.due:
             assert self._epoch is not None, "only a member batches joiners"
             self._epoch.admit(self._intake.take(), now)
-        self._settle(now)
+        self._flush_and_schedule(now)
 
     # -- changes of the view
 
@@ -204,7 +204,7 @@ class BulkJoin:
             self._backlog = deque(
                 [self._replay(self._answer_waiting)] if self.size and attempt.is_seed else []
             )
-            self._settle(now)
+            self._flush_and_schedule(now)
 
     def enter(self, epoch: Epoch, cut: Cut | None, now: float) -> None:
         """Begin an epoch: send the new view to admitted joiners, and tell the others their observers."""
@@ -215,14 +215,14 @@ class BulkJoin:
             self._backlog.clear()
         if sponsor is not None:
             self._backlog.append(partial(self._answer_entry, entry) for entry in sponsor.cohort)
-        if joined and self.crowd.size and sponsor is None:
+        if joined and self.crowd.mass_join_size and sponsor is None:
             self._backlog.append(self._replay(self._answer))
         if cut is None and sponsor is None:
             self.crowd.clear()
         else:  # a seed that has just joined keeps the part of its crowd that is still outside
             self.crowd.remove_admitted(epoch.configuration.members if cut is None else cut.joined, now)
         self._work_off(now)
-        self._settle(now)
+        self._flush_and_schedule(now)
 
     def close(self) -> None:
         """Forget all waiting joiners and stop verifying them, because this process's membership has ended."""
@@ -277,7 +277,7 @@ class BulkJoin:
         """Postpone probing the joiners of silent sponsors. Under load, their reports may just be queued."""
         self._repair_at = now + 2 * self._intake.quiet_time(self.size, now) if self.size else inf
 
-    def _settle(self, now: float) -> None:
+    def _flush_and_schedule(self, now: float) -> None:
         """Forward newly verified joiners towards the voter that admits them, and set the wake-up time."""
         sponsor = self._sponsor
         if sponsor is not None and (sponsor.verified or sponsor.unannounced):

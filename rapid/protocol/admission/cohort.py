@@ -34,7 +34,7 @@ class Entry:
         self.verified = False
 
 
-class Cohort:
+class SponsorTrees:
     """The joiners of a mass join by address, in trees of sponsors. A newer process replaces an older one.
 
     Trees grow from the leaves: a newcomer sponsors earlier joiners. So its connection is needed only for a

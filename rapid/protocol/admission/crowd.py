@@ -48,7 +48,7 @@ class Crowd:
         self._admitted, self._counts_until = 0, -inf
 
     @property
-    def size(self) -> int:
+    def mass_join_size(self) -> int:
         """The number of joiners, or 0 while they are too few to be a crowd."""
         count = len(self._arrivals) + self._admitted
         return count if count > CROWD else 0

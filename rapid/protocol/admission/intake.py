@@ -28,7 +28,7 @@ VERIFICATION_PER_LAG = 100
 has delayed it, and waiting longer would only hold up the others."""
 
 
-class Intake:
+class JoinBatch:
     """The joiners that the next cut will admit. ``due`` is the time to :meth:`take` them.
 
     The batch ends when no joiner has arrived for a moment. That moment is longer while a joiner has asked but

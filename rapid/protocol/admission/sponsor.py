@@ -7,7 +7,7 @@ from math import inf
 
 from rapid.overlay import memory_size
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.protocol.admission.cohort import HEIGHT, Cohort, Entry
+from rapid.protocol.admission.cohort import HEIGHT, Entry, SponsorTrees
 from rapid.protocol.admission.joiner_probes import (
     CheckJoiner,
     JoinerProbes,
@@ -37,7 +37,7 @@ class Sponsor:
         self._context = context
         self.cluster_id = cluster_id
         self.version = version
-        self.cohort = Cohort()
+        self.cohort = SponsorTrees()
         self._probes = JoinerProbes(context.settings, checks=context.options.checks)
         self._roots_at = inf
         self.verified: list[Member] = []

@@ -169,7 +169,7 @@ class Contacts:
         self.answers.follow(self.next_seeds)
         self._responders = {seed: at for seed in self.next_seeds if (at := self._responders.get(seed))}
 
-    def is_me(self, seed: Endpoint) -> None:
+    def record_own_address(self, seed: Endpoint) -> None:
         """Exclude a seed that is another address of this process."""
         self._own_addresses.add(seed)
         self._twin = None if seed == self._twin else self._twin
@@ -204,7 +204,7 @@ class Contacts:
             self._living[reply.cluster_id], self.ended = -inf, reply.cluster_id
             return
         self._clusters[reply.cluster_id] = None
-        self.lives(reply.cluster_id, now)
+        self.record_live_cluster(reply.cluster_id, now)
         self._informants.setdefault(reply.cluster_id, BoundedDict(NAMED_LIMIT))
         self._informants = {cluster: self._informants[cluster] for cluster in self._clusters}
         if reply.node_id is not None:
@@ -220,7 +220,7 @@ class Contacts:
             if is_gone and self._living.get(cluster_id) != -inf:
                 self._living.pop(cluster_id, None)
 
-    def lives(self, cluster_id: ClusterId, now: float) -> None:
+    def record_live_cluster(self, cluster_id: ClusterId, now: float) -> None:
         """Record that this cluster has members, which postpones founding another."""
         if self._living.get(cluster_id) != -inf:
             self._living[cluster_id] = now + self._memory
@@ -245,7 +245,7 @@ class Contacts:
             for observer, reason in self.refused_by.items()
         )
 
-    def name(self, *members: Endpoint) -> None:
+    def expect_senders(self, *members: Endpoint) -> None:
         """Record a member that has answered, and the members that it named, as expected senders."""
         for member in members:
             self._named[member] = None

@@ -31,7 +31,7 @@ from rapid.protocol.outputs import Discover
 from rapid.protocol.reasons import Cause, Reason, combine
 from rapid.protocol.recovery.roll_call import RollCall
 
-OBSERVE_ATTEMPTS = 3
+OBSERVER_WAIT = 3
 """How long a joiner waits for its observers, in ``join_attempt_timeout``."""
 SELF_CHECKS = 10
 """How often a process asks a seed again that has led to itself. If a balancer hides one other replica that
@@ -133,7 +133,7 @@ class JoinAttempt:
             return False
         if not waits:  # nobody would read the view, and the members have to remove this process
             self._fetching.admitted = None
-        until = now + OBSERVE_ATTEMPTS * self._settings.join_attempt_timeout if waits else now
+        until = now + OBSERVER_WAIT * self._settings.join_attempt_timeout if waits else now
         self._phase = Withdrawing(self._outbox, self._settings, self._target, self._fetching, until)
         self.due = self._phase.repeat(self.member, now)
         return True
@@ -216,7 +216,7 @@ class JoinAttempt:
             return
         if self.has_given_up or self._cluster_id not in (None, cluster_id):
             return
-        self._contacts.lives(cluster_id, now)
+        self._contacts.record_live_cluster(cluster_id, now)
         wanted = cluster_id == self._cluster_id
         is_trusted = self._contacts.on_probed(sender, cluster_id, is_wanted=wanted, as_seed=as_seed)
         if is_trusted and self._target is None:
@@ -231,7 +231,7 @@ class JoinAttempt:
         """
         if probe.target != self.member.node_id or self._target is None:
             return
-        self._contacts.name(probe.sender)
+        self._contacts.expect_senders(probe.sender)
         self._contacts.reached_by[probe.sender] = None
         cluster_id, version = self._target.cluster_id, self._target.version
         if probe.sequence and probe.cluster_id == cluster_id and probe.version > version:
@@ -286,14 +286,14 @@ class JoinAttempt:
             if asked is not None and asked.seed in self._contacts.next_seeds:
                 # the seed is another address of this process, or a balancer that also leads to others
                 self._asking.round.repeat(asked.seed, SELF_CHECKS)
-                self._contacts.is_me(asked.seed)
+                self._contacts.record_own_address(asked.seed)
             self._ask_next_now(now)
             return None
         if asked is not None:
             self._contacts.on_seed_answered(asked.seed, reply)
             if asked.seed != reply.sender:
                 self._contacts.record_alias(asked.seed)
-        self._contacts.name(reply.sender, *reply.observers, *reply.old_observers)
+        self._contacts.expect_senders(reply.sender, *reply.observers, *reply.old_observers)
         return self._follow(reply, asked, now)
 
     def foreign(self, reply: JoinReply, now: float) -> Outcome | None:
@@ -349,7 +349,7 @@ class JoinAttempt:
     def _follow(self, reply: JoinReply, asked: Asked | None, now: float) -> Outcome | None:
         """Act on the status of another process' reply."""
         if reply.status in ADMITTING and reply.cluster_id:
-            if self._is_behind(reply) or self._postpones(asked, reply.cluster_id):
+            if self._is_behind(reply) or self._try_postpone(asked, reply.cluster_id):
                 self._ask_next_now(now)
             else:
                 self._ask_observers(reply, reply.cluster_id, now)
@@ -389,7 +389,7 @@ class JoinAttempt:
         is_other = reply.sender != self.contact and reply.cluster_id == self.cluster_id
         return is_other and reply.version < self.version
 
-    def _postpones(self, asked: Asked | None, cluster_id: ClusterId) -> bool:
+    def _try_postpone(self, asked: Asked | None, cluster_id: ClusterId) -> bool:
         """Move a seed to the end of this round of join requests if its cluster is not this process's last.
 
         Return whether the seed was moved. An evicted process first tries to rejoin its former cluster.
@@ -462,7 +462,7 @@ class JoinAttempt:
         for observer in (reply.sender,) if relay else dict.fromkeys(reply.observers):
             self._outbox.send(observer, request)
         # an earlier process at this address has to be removed first, and the notice of it may be lost
-        timeout = self._settings.join_attempt_timeout * (1 if reply.old_observers else OBSERVE_ATTEMPTS)
+        timeout = self._settings.join_attempt_timeout * (1 if reply.old_observers else OBSERVER_WAIT)
         self._enter(Observed(now + self._timeouts.wait_in_crowd(timeout, reply.crowd)), now)
 
     def _continue_round(self, now: float) -> Outcome | None:

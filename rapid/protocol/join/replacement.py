@@ -69,7 +69,7 @@ class Replacement:
             return False
         contacts = self._founding.contacts
         if reply.node_id == self._context.node_id:
-            contacts.is_me(asked.seed)
+            contacts.record_own_address(asked.seed)
         elif reply.cluster_name != self._context.outbox.cluster_name:
             contacts.answers.record(asked.seed, Answer.FOREIGN)
         else:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from rapid.overlay import memory_size
-from rapid.protocol.admission.cohort import FANOUT, HEIGHT, Cohort
+from rapid.protocol.admission.cohort import FANOUT, HEIGHT, SponsorTrees
 
 from .joiners import joiner, numbers
 
 
 def cohort_of(count):
-    cohort = Cohort()
+    cohort = SponsorTrees()
     return cohort, *(cohort.add(joiner(number), None) for number in range(count))
 
 
@@ -88,7 +88,7 @@ def test_only_the_wards_at_a_break_are_stranded():
 
 
 def test_the_memory_budget_is_kept_and_regained():
-    cohort = Cohort(room=2 * memory_size.of_joiner(joiner(1)))
+    cohort = SponsorTrees(room=2 * memory_size.of_joiner(joiner(1)))
     assert [cohort.add(joiner(number), None) is not None for number in (1, 2, 3)] == [True, True, False]
     assert cohort.add(joiner(2, life=1), None) is not None
     cohort.confirm(cohort.at(joiner(1).endpoint), None)

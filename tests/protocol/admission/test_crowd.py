@@ -16,7 +16,7 @@ def test_a_few_joiners_are_no_crowd():
     crowd, sizes = Crowd(10.0), []
     for number in range(CROWD + 2):
         crowd.add(request(number), None, 0.0)
-        sizes.append(crowd.size)
+        sizes.append(crowd.mass_join_size)
     assert sizes == [0] * CROWD + [CROWD + 1, CROWD + 2]
 
 
@@ -51,10 +51,10 @@ def test_an_admitted_crowd_counts_for_four_times_as_long_as_it_took_to_gather():
         crowd.add(request(number), None, 1.0)
     crowd.remove_admitted(map(joiner, numbers), 11.0)
     crowd.add(request(100), None, 50.9)
-    assert crowd.size == CROWD + 2
+    assert crowd.mass_join_size == CROWD + 2
     crowd.remove_admitted([joiner(100)], 50.95)  # a straggler does not prolong that
     crowd.add(request(101), None, 51.0)
-    assert crowd.size == 0
+    assert crowd.mass_join_size == 0
 
 
 def test_a_crowd_that_has_gathered_quickly_ends_with_its_view():
@@ -63,7 +63,7 @@ def test_a_crowd_that_has_gathered_quickly_ends_with_its_view():
         crowd.add(request(number), None, 1.0)
     crowd.remove_admitted(map(joiner, numbers), 4.0)
     crowd.add(request(100), None, 4.0)
-    assert crowd.size == 0
+    assert crowd.mass_join_size == 0
 
 
 def test_joiners_that_return_much_later_through_another_seed_leave_no_crowd_here():
@@ -72,4 +72,4 @@ def test_joiners_that_return_much_later_through_another_seed_leave_no_crowd_here
         crowd.add(request(number), None, 1.0)
     crowd.remove_admitted(map(joiner, numbers), 600.0)
     crowd.add(request(100), None, 601.0)
-    assert crowd.size == 0
+    assert crowd.mass_join_size == 0

@@ -9,14 +9,14 @@ import pytest
 
 from rapid.detection.delays import Delays
 from rapid.protocol.admission import intake as intakes
-from rapid.protocol.admission.intake import INTERRUPTIONS, Intake
+from rapid.protocol.admission.intake import INTERRUPTIONS, JoinBatch
 from rapid.settings import Settings
 
 from .joiners import joiner
 
 
 def new_intake(lag=None):
-    return Intake(Settings.lan(), lag or Delays(Settings.lan()))
+    return JoinBatch(Settings.lan(), lag or Delays(Settings.lan()))
 
 
 def stream(intake, gap):

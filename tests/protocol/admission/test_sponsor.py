@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.protocol.admission.cohort import FANOUT, Cohort
+from rapid.protocol.admission.cohort import FANOUT, SponsorTrees
 from rapid.protocol.admission.sponsor import Sponsor
 from rapid.protocol.messages import JOINERS_LIMIT, Joiners, JoinReply, JoinStatus, Probe
 from rapid.protocol.outputs import HealthCheckRequest, Reply, Send
@@ -130,7 +130,7 @@ def test_a_joiner_that_gives_up_is_no_longer_probed_or_verified():
 
 def test_joiners_beyond_the_memory_budget_are_counted():
     seed = Seed()
-    seed.sponsor.cohort = Cohort(room=0)
+    seed.sponsor.cohort = SponsorTrees(room=0)
     assert not seed.sponsor.enlist(joiner(0), None, 1.0)
     seed.sponsor.adopt([joiner(1)], 1.0)
     assert (seed.drain(), seed.stats["dropped:joiner"]) == ([], 2)

@@ -55,7 +55,7 @@ def test_a_process_does_not_ask_itself() -> None:
 
 def test_another_address_of_this_process_is_no_other_seed() -> None:
     mine = contacts(1, 2)
-    mine.is_me(at(1))
+    mine.record_own_address(at(1))
     assert mine.begin_round() == [at(2)]
     assert mine.is_first_seed
 
@@ -134,16 +134,16 @@ def test_a_process_founds_no_cluster_for_a_while_after_it_has_heard_of_one() -> 
     mine.on_answered(reply(JoinStatus.NOT_A_MEMBER, None), 5.0)
     assert mine.cluster_until == -inf
     mine.on_answered(reply(JoinStatus.SAFE_TO_JOIN, HERE), 5.0)
-    mine.lives(ELSEWHERE, 4.0)
+    mine.record_live_cluster(ELSEWHERE, 4.0)
     assert mine.cluster_until == 5.0 + CLUSTER_MEMORY * LAN.join_attempt_timeout
 
 
 @pytest.mark.parametrize("status", [JoinStatus.NOT_A_MEMBER, JoinStatus.GRANTED])
 def test_a_cluster_that_has_ended_does_not_live_again(status: JoinStatus) -> None:
     mine = contacts(1)
-    mine.lives(HERE, 5.0)
+    mine.record_live_cluster(HERE, 5.0)
     mine.on_answered(reply(status, HERE), 6.0)
-    mine.lives(HERE, 7.0)
+    mine.record_live_cluster(HERE, 7.0)
     assert mine.cluster_until == -inf
 
 
@@ -244,11 +244,11 @@ def test_only_the_last_clusters_that_have_ended_are_remembered() -> None:
     ended = [ClusterId(number.to_bytes(16)) for number in range(NAMED_LIMIT + 1)]
     for cluster_id in ended:
         mine.on_answered(reply(JoinStatus.NOT_A_MEMBER, cluster_id), 0.0)
-    mine.lives(ended[0], 0.0)
+    mine.record_live_cluster(ended[0], 0.0)
     assert mine.cluster_until > 0
 
 
-def test_a_cluster_postpones_founding_only_until_the_seeds_that_answered_for_it_have_ended() -> None:
+def test_a_cluster_try_postpone_founding_only_until_the_seeds_that_answered_for_it_have_ended() -> None:
     mine, ids = contacts(0, 1, 2), {number: NodeId(bytes([number]) * 16) for number in (1, 2, 3)}
     for number, node_id in ids.items():  # the third is no seed, like a process that only sends
         mine.on_answered(JoinReply(at(number), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=node_id), 0.0)
@@ -258,7 +258,7 @@ def test_a_cluster_postpones_founding_only_until_the_seeds_that_answered_for_it_
         assert mine.cluster_until == CLUSTER_MEMORY
     mine.record_ended((ids[1], ids[2]))
     assert mine.cluster_until == CLUSTER_MEMORY - 1, "the other cluster lives on"
-    mine.lives(HERE, 1.0)
+    mine.record_live_cluster(HERE, 1.0)
     mine.record_ended((ids[1], ids[2]))
     assert mine.cluster_until == CLUSTER_MEMORY + 1, "another member has spoken since"
 
@@ -268,7 +268,7 @@ def test_a_cluster_without_a_quorum_for_good_stays_so_when_its_members_end() -> 
     mine.on_answered(JoinReply(at(1), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=ME.node_id), 0.0)
     mine.on_answered(reply(JoinStatus.NOT_A_MEMBER, HERE), 0.0)
     mine.record_ended((ME.node_id,))
-    mine.lives(HERE, 1.0)
+    mine.record_live_cluster(HERE, 1.0)
     assert mine.cluster_until == -inf
 
 
@@ -289,7 +289,7 @@ def test_a_host_with_addresses_of_both_families_is_one_seed(own, others, hosts):
 @pytest.mark.parametrize(
     "clear",
     [
-        Contacts.is_me,
+        Contacts.record_own_address,
         lambda mine, seed: mine.on_seed_answered(seed, reply(JoinStatus.NOT_A_MEMBER, None, seed)),
     ],
     ids=["it is this process", "it has another address now"],
@@ -322,7 +322,7 @@ def test_there_are_no_seeds_before_the_first_lookup() -> None:
     assert (mine.first_seed, mine.untrusted) == (None, None)
 
 
-def test_a_seed_with_a_cluster_in_its_state_file_postpones_founding() -> None:
+def test_a_seed_with_a_cluster_in_its_state_file_try_postpone_founding() -> None:
     mine = contacts(0, 1)
     mine.on_answered(replace(reply(JoinStatus.NOT_A_MEMBER, None), remembers=True), 5.0)
     assert mine.cluster_until == 5.0 + CLUSTER_MEMORY * LAN.join_attempt_timeout

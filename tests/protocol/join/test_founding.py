@@ -45,7 +45,7 @@ def test_a_stand_in_needs_the_proof_of_an_end():
 
 def test_news_of_a_cluster_is_the_only_reason_until_it_expires():
     me = create({0: SILENT, 1: None, 2: SILENT})
-    me.contacts.lives(HERE, 0.0)
+    me.contacts.record_live_cluster(HERE, 0.0)
     assert (me.decide(0.0), me.explain(0.0)) == (Rule.HEARD, "")
     assert me.decide(me.contacts.cluster_until) is Rule.VOTE
     assert "too few answer" in me.explain(me.contacts.cluster_until)
@@ -90,7 +90,7 @@ def test_a_seed_lists_this_process_under_any_of_its_addresses():
 @pytest.mark.parametrize(("founds", "expected"), [(True, 1), (True, 2), (False, 2)])
 def test_only_an_elector_tells_of_an_end_and_only_those_who_ask_no_survivor(founds, expected):
     attempt = JoinerHarness(at(0), at(1), founds=founds, expected=expected).joining
-    (contacts := attempt.founding.contacts).lives(HERE, 0.0)
+    (contacts := attempt.founding.contacts).record_live_cluster(HERE, 0.0)
     contacts.ended, now = HERE, contacts.cluster_until
     assert attempt.describe_clusters(at(1), now) == (False, None)
     assert attempt.describe_clusters(at(7), now) == (False, HERE if founds and expected > 1 else None)

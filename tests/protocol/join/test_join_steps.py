@@ -10,7 +10,7 @@ import pytest
 
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.join.contacts import CLUSTER_MEMORY
-from rapid.protocol.join.join_attempt import OBSERVE_ATTEMPTS, JoinAttempt
+from rapid.protocol.join.join_attempt import OBSERVER_WAIT, JoinAttempt
 from rapid.protocol.join.outcome import FoundCluster, Outcome
 from rapid.protocol.messages import (
     Admitted,
@@ -89,7 +89,7 @@ def test_a_reply_that_nobody_asked_for_is_rejected() -> None:
 
 
 def test_observers_have_three_times_as_long_as_a_seed_also_after_it_has_given_up() -> None:
-    joiner, long = Joiner(2), OBSERVE_ATTEMPTS * WAIT
+    joiner, long = Joiner(2), OBSERVER_WAIT * WAIT
     joiner.is_referred(0.0)
     assert [joiner.attempt.may_be_admitted(now) for now in (long - 0.1, long)] == [True, False]
     joiner.attempt.withdraw(1.0)
@@ -113,7 +113,7 @@ def test_a_missing_snapshot_is_requested_once_and_then_the_observers_have_their_
     joiner.attempt.wake(WAIT / 2)
     assert joiner.attempt.due == 1.5 * WAIT
     joiner.attempt.wake(1.5 * WAIT)
-    assert joiner.attempt.due == OBSERVE_ATTEMPTS * WAIT
+    assert joiner.attempt.due == OBSERVER_WAIT * WAIT
     assert joiner.sent() == [(at(20), ConfigurationRequest(at(1), HERE, None, joiner.context.node_id))]
 
 

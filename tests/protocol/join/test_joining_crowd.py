@@ -9,7 +9,7 @@ import pytest
 from rapid.detection.alert import AlertReason
 from rapid.overlay.member import NodeId
 from rapid.protocol.frozen_texts import REASONS
-from rapid.protocol.join.join_attempt import OBSERVE_ATTEMPTS
+from rapid.protocol.join.join_attempt import OBSERVER_WAIT
 from rapid.protocol.join.outcome import GaveUp
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
@@ -68,7 +68,7 @@ def test_in_a_crowd_it_always_asks_through_its_seed():
     assert joiner.sent() == asked
     assert (joiner.attempt.contact, joiner.attempt.version) == (at(2), 7)
     now, seed, request = joiner.next_request()
-    assert (now, seed) == (0.1 + (OBSERVE_ATTEMPTS + 2) * WAIT, at(2))
+    assert (now, seed) == (0.1 + (OBSERVER_WAIT + 2) * WAIT, at(2))
     joiner.is_referred(now, crowd=1, attempt=request.attempt)
     assert joiner.sent() == asked
 

@@ -7,7 +7,7 @@ from math import inf
 import pytest
 
 from rapid.overlay.member import ClusterId, Endpoint, NodeId
-from rapid.protocol.join.join_attempt import OBSERVE_ATTEMPTS
+from rapid.protocol.join.join_attempt import OBSERVER_WAIT
 from rapid.protocol.messages import (
     Admitted,
     ConfigurationRequest,
@@ -61,11 +61,11 @@ def test_the_observers_are_told_until_the_time_is_over_in_which_they_may_admit_i
     joiner = asking()
     assert joiner.joining.may_be_admitted(joiner.now)
     assert joiner.joining.withdraw(joiner.now)
-    joiner.run(OBSERVE_ATTEMPTS * TIMEOUT - 0.01)
+    joiner.run(OBSERVER_WAIT * TIMEOUT - 0.01)
     assert joiner.joining.may_be_admitted(joiner.now)
     joiner.run(60.0)
     assert not joiner.joining.may_be_admitted(joiner.now)
-    times = [1.0 + pause * TIMEOUT / 2 for pause in range(2 * OBSERVE_ATTEMPTS + 1)]
+    times = [1.0 + pause * TIMEOUT / 2 for pause in range(2 * OBSERVER_WAIT + 1)]
     assert sorted(told(joiner)) == sorted((when, observer) for when in times for observer in OBSERVERS)
     leaving = next(message for _, _, message in joiner.sent if isinstance(message, Leaving))
     assert leaving == Leaving(at(0), joiner.member.node_id, HERE, 7)
