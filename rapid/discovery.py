@@ -87,9 +87,8 @@ def dns(name: str, port: int) -> SeedProvider:
 
     The last rule lets an idle cluster notice that its name has moved to a new cluster, within the 20 s in
     which the new members still move by themselves. If more than four members run and only a few have the name
-    among their seeds, it may notice too late. A provider, including the query for SRV records, is called as
-    often as the first three rules say, so up to once a second. Only if none of them applies does a member
-    wait about 5 s between calls, or longer in a cluster of more than 20.
+    among their seeds, it may notice too late. A provider, including the query for SRV records, is called up
+    to once a second; ``docs/operations/discovery.md`` gives its rates.
 
     A process recognises itself among the seeds by its short or full host name, even if that name maps to
     loopback. It never listens on more addresses than you give it.
