@@ -118,9 +118,9 @@ def test_few_probers_and_clusters_are_remembered_and_the_newest() -> None:
 def test_the_answers_of_members_that_others_have_named_are_expected() -> None:
     mine = contacts(1)
     assert not mine.expects(at(7))
-    mine.name(at(7), at(8))
+    mine.expect_senders(at(7), at(8))
     assert mine.expects(at(7))
-    mine.name(*(at(100 + number) for number in range(NAMED_LIMIT - 1)))
+    mine.expect_senders(*(at(100 + number) for number in range(NAMED_LIMIT - 1)))
     assert not mine.expects(at(7)), "the oldest is forgotten"
     assert mine.expects(at(8))
 
