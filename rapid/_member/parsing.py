@@ -10,11 +10,12 @@ import codecs
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from ipaddress import ip_address
+from functools import lru_cache
+from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from rapid.durations import parse_seconds
 from rapid.errors import EndpointError
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import ADDRESSES_CACHED, Endpoint
 
 _MARKS = (
     # the little-endian mark of UTF-32 begins with that of UTF-16
@@ -139,7 +140,7 @@ def parse_address(text: str, default_port: int | None = None) -> Endpoint:
         raise EndpointError("not UTF-8")
     if re.search(r"[${}<>]", text):
         raise EndpointError(f"invalid address {text!r}: it contains a placeholder that was not replaced")
-    if default_port is not None and (":" not in text or _is_address(text.strip("[]"))):
+    if default_port is not None and (":" not in text or parse_ip(text.strip("[]"))):
         return Endpoint.checked(text.strip("[]"), default_port)
     return Endpoint.parse(text)
 
@@ -175,7 +176,7 @@ def parse_address_lines(text: str, default_port: int | None = None) -> Iterator[
 def _parse_printed_address(text: str, default_port: int | None) -> Endpoint:
     """Parse an address in a tool's output, and reject words that cannot be host names."""
     address = parse_address(text, default_port)
-    if _is_address(address.host):
+    if parse_ip(address.host):
         return address
     if not re.fullmatch(r"\w[\w.-]*", address.host):
         raise EndpointError(f"invalid host {address.host!r}: it has quotation marks or other punctuation")
@@ -184,18 +185,19 @@ def _parse_printed_address(text: str, default_port: int | None) -> Endpoint:
     return address
 
 
+@lru_cache(ADDRESSES_CACHED)
 def normalize_address(endpoint: Endpoint) -> Endpoint:
     """Return the form in which addresses are compared: names in lower case, IPv6 addresses compressed.
 
     It is for comparisons only. A member's identity is its address as it was written.
     """
-    host = endpoint.host
-    return Endpoint(str(ip_address(host)) if _is_address(host) else host.lower(), endpoint.port)
+    return Endpoint(str(parse_ip(endpoint.host) or endpoint.host.lower()), endpoint.port)
 
 
-def _is_address(host: str) -> bool:
+@lru_cache(ADDRESSES_CACHED)
+def parse_ip(host: str) -> IPv4Address | IPv6Address | None:
+    """Return the IP address that a host spells, or None for a name."""
     try:
-        ip_address(host)
+        return ip_address(host)
     except ValueError:
-        return False
-    return True
+        return None

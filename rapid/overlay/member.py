@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from ipaddress import IPv6Address
 from itertools import filterfalse, repeat
 from random import Random
@@ -95,6 +96,11 @@ def checked_endpoints(hosts: list[str], ports: list[int]) -> list[Endpoint]:
     return list(map(tuple.__new__, repeat(Endpoint), pairs))
 
 
+ADDRESSES_CACHED = 4096
+"""A member parses its whole list of seeds at each look-up, which may be once a second."""
+_parse_cached = lru_cache(ADDRESSES_CACHED)(Endpoint.parse)
+
+
 def as_endpoint(value: object) -> Endpoint:
     """Convert an endpoint, a (host, port) pair or a ``host:port`` string to a checked endpoint.
 
@@ -102,7 +108,7 @@ def as_endpoint(value: object) -> Endpoint:
     """
     match value:
         case str():
-            return Endpoint.parse(value)
+            return _parse_cached(value)
         case (str() as host, int() as port):
             return Endpoint.checked(host, port)
         case _:

@@ -23,7 +23,7 @@ from rapid._member.runtime.services.clock import wall_clock_ns
 from rapid._member.runtime.services.environment import environment
 from rapid.errors import BindError, EndpointError
 from rapid.overlay.bounded import BoundedDict
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member, NodeId, as_endpoint
 
 if TYPE_CHECKING:
     from rapid.views.view import View
@@ -107,7 +107,7 @@ class _Entry:
 
     def seed(self) -> Endpoint | None:
         with suppress(EndpointError):
-            return Endpoint.parse(str(self.fields.get("endpoint"))) if self.fields.get("seed") else None
+            return as_endpoint(str(self.fields.get("endpoint"))) if self.fields.get("seed") else None
         return None
 
 
@@ -320,12 +320,11 @@ class Registration(_Files):
 
     def _require_one_network(self, me: Endpoint) -> None:
         """Refuse to wait for seeds that no attempt can reach: each network namespace has its own loopback."""
+        network = find_network()
         for entry in self._ours():
             theirs, seed = entry.fields.get("network"), entry.seed()
             is_apart = (
-                theirs
-                and find_network() not in (None, theirs)
-                and entry.fields.get("machine") == find_machine()
+                theirs and network not in (None, theirs) and entry.fields.get("machine") == find_machine()
             )
             if seed is not None and is_apart and (_is_loopback(seed) or _is_loopback(me)):
                 raise BindError(

@@ -6,8 +6,8 @@ import socket
 import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from ipaddress import ip_address
 
+from rapid._member.parsing import parse_ip
 from rapid._member.transport import resolver
 from rapid._member.transport.free_port import is_free
 from rapid._member.transport.resolver import LookUp, is_address
@@ -69,12 +69,12 @@ def is_own_name(host: str) -> bool:
 
 def is_loopback(host: str) -> bool:
     """Return whether a host is a loopback address or ``localhost``, without resolving it."""
-    return ip_address(host).is_loopback if is_address(host) else host.lower() == "localhost"
+    return address.is_loopback if (address := parse_ip(host)) else host.lower() == "localhost"
 
 
 def is_wildcard(host: str) -> bool:
     """Return whether the host is ``0.0.0.0`` or ``::``, which cannot be dialled."""
-    return is_address(host) and ip_address(host).is_unspecified
+    return (address := parse_ip(host)) is not None and address.is_unspecified
 
 
 def is_local(host: str) -> bool:

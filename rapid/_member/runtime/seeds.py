@@ -231,14 +231,18 @@ class Discovery:
         # two spellings of an address are one seed, and this member recognises its own in any of them
         spellings = {normalize_address(me): me}
         self._seeds = [spellings.setdefault(normalize_address(seed), seed) for seed in await self._ask()]
-        found = await asyncio.gather(*(self._resolve(seed, me, reuse) for seed in self._seeds))
+        names = [seed for seed in self._seeds if not is_address(seed.host)]  # each takes a task
+        resolved = await asyncio.gather(*(self._resolve(name, me, reuse) for name in names))
+        found = dict(zip(names, resolved, strict=True))
         self._addresses = {seed: held for seed, held in self._addresses.items() if seed in self._seeds}
         self._resolved_at = {seed: at for seed, at in self._resolved_at.items() if seed in self._addresses}
         self._late = {seed: late for seed, late in self._late.items() if seed in self._seeds}
         current = {PROVIDER, *map(str, self._seeds)}
         self._errors = {what: why for what, why in self._errors.items() if what in current}
         self._dial_errors = {what: why for what, why in self._dial_errors.items() if what in current}
-        addresses = list(dict.fromkeys(address for group in found for address in group))
+        addresses = list(
+            dict.fromkeys(address for seed in self._seeds for address in found.get(seed, [seed]))
+        )
         if self.listener is not None and self.listener.is_loopback and self.loopback_problem is None:
             self._check_loopback(self.listener, me)
         return addresses
@@ -314,7 +318,7 @@ class Discovery:
                 return querying.result()
 
     async def _resolve(self, seed: Endpoint, me: Endpoint, reuse: Reuse | None) -> list[Endpoint]:
-        if seed == me or is_address(seed.host) or self._leaves_to_transport(seed.host):
+        if seed == me or self._leaves_to_transport(seed.host):
             return [seed]
         is_recent = (
             reuse and seed not in self._late and clock() < self._resolved_at.get(seed, -inf) + reuse.seconds

@@ -11,9 +11,9 @@ import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from functools import lru_cache
-from ipaddress import ip_address
 from typing import Any
 
+from rapid._member.parsing import parse_ip
 from rapid._member.transport.daemon_thread import on_daemon_thread
 from rapid.protocol.reasons import Cause, Reason
 
@@ -110,11 +110,7 @@ class Resolver:
 @lru_cache(maxsize=CACHE_LIMIT)
 def is_address(host: str) -> bool:
     """Whether the host is an IP address, and not a name."""
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
+    return parse_ip(host) is not None
 
 
 def explained(error: OSError | UnicodeError) -> str:
