@@ -18,11 +18,16 @@ class ClusterSummary(NamedTuple):
     quorum_lost: bool = False
     recent: bool = False
     """Whether it has granted no lease since it was founded."""
+    yields_to: ClusterId | None = None
+    """The cluster because of which the sender has an embargo."""
 
     @classmethod
     def of(cls, message: Probe | ProbeAck) -> ClusterSummary:
         assert message.cluster_id is not None, "the sender is a member"
-        return cls(message.cluster_id, message.size, message.failing, message.quorum_lost, message.recent)
+        rival = message.embargo and message.embargo.rival
+        return cls(
+            message.cluster_id, message.size, message.failing, message.quorum_lost, message.recent, rival
+        )
 
     def rank(self, is_successor: bool) -> tuple[bool, bool, bool, int]:
         return not self.quorum_lost, is_successor, not self.recent, max(0, self.size - self.failing)

@@ -128,7 +128,7 @@ class Rivals:
                 # a mere contact may belong to another service, but a new cluster has nothing to lose
                 is_invited = is_direct or (as_seed and number != STAND_IN) or context.embargo.recent
                 moves = is_invited and not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)
-            elif self._may_begin_work(now) and not is_known:
+            elif self._may_begin_work(now) and not (is_known or self._has_yielded(theirs)):
                 self._restart_embargo(now)  # the two may have compared their ranks just as one began to work
             elif may_have_worked and not theirs.quorum_lost:
                 self._restart_embargo(now)  # until its leases have ended
@@ -211,6 +211,13 @@ class Rivals:
         """Return whether this cluster is new, or a witness is about to let this member grant leases."""
         witness = self._context.witness
         return self._context.embargo.recent or (witness is not None and not witness.is_cleared(now))
+
+    def _has_yielded(self, theirs: ClusterSummary) -> bool:
+        """Return whether a lone founder has never worked, and waits for this cluster.
+
+        It may be unable to move here. Each member that it meets would otherwise restart the embargo.
+        """
+        return theirs.size == 1 and theirs.recent and theirs.yields_to == self._context.summary().cluster_id
 
     def _is_related(self, peer: Endpoint, cluster_id: ClusterId) -> bool:
         context = self._context
