@@ -6,14 +6,21 @@ from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.messages import JoinReply, JoinRequest, JoinStatus, Message, Named, Probe, ProbeAck
 
 
-def answer(message: Named, me: Endpoint, node_id: NodeId, cluster_name: str) -> Message | None:
-    """Return the answer to a message of another cluster name; None when it needs none."""
+def answer(
+    message: Named, me: Endpoint, node_id: NodeId, cluster_name: str, *, is_new: bool = False
+) -> Message | None:
+    """Return the answer to a message of another cluster name; None when it needs none.
+
+    A process that ``is_new`` was never in a cluster. It says so, because nobody needs to wait for its work.
+    """
     match message:
         case Probe():
-            return ProbeAck(me, node_id, message.sequence, None, 0, 0)
+            return ProbeAck(me, node_id, message.sequence, None, 0, 0, has_claim=False if is_new else None)
         case JoinRequest():
             detail = names_differ(message.cluster_name, cluster_name)
-            return JoinReply(me, JoinStatus.INCOMPATIBLE, None, 0, (), detail, node_id, message.attempt)
+            return JoinReply(
+                me, JoinStatus.INCOMPATIBLE, None, 0, (), detail, node_id, message.attempt, recent=is_new
+            )
         case _:
             return None
 

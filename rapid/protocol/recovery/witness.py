@@ -31,7 +31,9 @@ from rapid.protocol.recovery.node_context import NodeContext
 from rapid.protocol.recovery.siblings import NUMBER_BITS, Siblings, SiblingSearch
 
 ASKED_FOR_CLEARANCE = 20
-"""The most peers that a process asks whether they are cleared, while it cannot take a census itself."""
+"""The most peers that a process asks whether they are cleared. With more, few members take the census."""
+ROUNDS_PER_TURN = 3
+"""For so many rounds, one further member takes the census while the first has not cleared the others."""
 NAMED = 5
 """The most silent addresses that ``obstacle`` names."""
 SILENCE = 2
@@ -84,6 +86,8 @@ class Witness:
         self._vouched: dict[ClusterId, float] = {}
         """The clusters in which a cleared member has answered, with the time of the question."""
         self._asked_at = -inf
+        self._blocked_rounds = 0
+        """For how many look-ups in a row this member has been ready for a census, and not cleared."""
         self._questions: dict[int, Endpoint] = {}
         """The open probes of this round. Their random numbers keep old answers out."""
         self._answers: dict[Endpoint, ProbeAck] = {}
@@ -149,8 +153,11 @@ class Witness:
             )
         if renamed := ", ".join(map(str, self._find_renamed()[:NAMED])):
             return f"the witness has listed replicas with another cluster_name: {renamed}; stop one release"
-        if silent := ", ".join(map(str, self._find_unaccounted(now)[:NAMED])):
+        unaccounted = self._find_unaccounted(now)
+        if silent := ", ".join([str(one) for one in unaccounted if one in self._silent_since][:NAMED]):
             return f"the witness has listed replicas that do not answer: {silent}"
+        if unaccounted:
+            return "no member has heard from all replicas that the witness lists; ask the first of them why"
         return None if self.siblings.is_searched(now) else SEARCHING
 
     def find_silent(self, now: float) -> list[Endpoint]:
@@ -196,6 +203,9 @@ class Witness:
             self._silent_since.clear()
         if not was_informed or not before <= listing.recent.keys():
             self._refused_at.clear()  # a process may have started there, and a dropped member cleared it
+        if len(listing.recent) > ASKED_FOR_CLEARANCE + 1:  # most join before all members need to probe them
+            self._accounted_at |= {one: now for one in listing.recent if one not in before}
+        self._blocked_rounds = self._blocked_rounds + 1 if listing.is_informed and not self._is_cleared else 0
         if details.search is not None:
             self.siblings.on_search(details.search, now)
         self._crashed = details.crashed
@@ -290,9 +300,31 @@ class Witness:
             return [one for one in dict.fromkeys((*others, *view.voters)) if one != context.me]
         if self._is_cleared and view is not None:
             return self._find_outsiders(now)
-        if len(others) <= ASKED_FOR_CLEARANCE or (view is not None and listing.is_informed):
-            return others
-        return context.rng.sample(others, ASKED_FOR_CLEARANCE)
+        return others if len(others) <= ASKED_FOR_CLEARANCE else self._choose_among_many(others, now)
+
+    def _choose_among_many(self, others: list[Endpoint], now: float) -> list[Endpoint]:
+        """Return all peers at the first running replica, and in turn at one more. The rest ask a few."""
+        context, listing, view = self._context, self._listing, self._context.configuration
+        # a joiner has to notice when they start, because it ranks them behind itself
+        closed = list(self._closed_since) if view is None else []
+        order = [
+            context.me if one in self._aliases else one
+            for one in listing.addresses
+            if one == context.me or (one not in self._closed_since and (view is None or one in view))
+        ]
+        if view is not None and listing.is_informed:
+            if context.me in (order[0], order[self._blocked_rounds // ROUNDS_PER_TURN % len(order)]):
+                return others
+            asked = [order[0], *view.subjects(context.me), *self._find_outsiders(now)]
+        elif order[0] == context.me:
+            asked = [*closed, *context.rng.sample(others, ASKED_FOR_CLEARANCE)]
+        else:  # in a new cluster nobody can vouch yet, and the connections to the subjects are spread out
+            asked = [
+                *closed,
+                order[0],
+                *(() if view is None or context.embargo.recent else view.subjects(context.me)),
+            ]
+        return [one for one in dict.fromkeys(asked) if one != context.me]
 
     def _find_outsiders(self, now: float) -> list[Endpoint]:
         """Return some replicas that the witness lists outside the view, unheard for its ``wait`` seconds."""
@@ -333,9 +365,10 @@ class Witness:
         return [address for address in silent if self._refused_at.get(address, -inf) < horizon]
 
     def _find_renamed(self) -> list[Endpoint]:
-        """Return the replicas with another cluster name. They wait for a process that was cleared before."""
+        """Return the replicas that may work under another name. They wait for a process that was cleared."""
         name, recent = self._context.outbox.cluster_name, () if self._had_claim else self._listing.recent
-        return [one for one, ack in self._answers.items() if ack.cluster_name != name and one in recent]
+        foreign = (one for one, ack in self._answers.items() if ack.cluster_name != name and one in recent)
+        return [one for one in foreign if self._answers[one].has_claim is not False]
 
     def _finds_end(self, now: float) -> bool:
         context, view = self._context, self._context.configuration
