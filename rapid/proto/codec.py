@@ -250,6 +250,7 @@ def _pack_join_request(message: JoinRequest) -> pb.JoinRequest:
         cluster_name=message.cluster_name,
         to_seed=message.to_seed,
         abstains=message.abstains,
+        waits=message.waits,
     )
 
 
@@ -267,6 +268,7 @@ def _unpack_join_request(raw: pb.JoinRequest, sender: Endpoint) -> JoinRequest:
         cluster_name=read_name(raw.cluster_name),
         to_seed=raw.to_seed,
         abstains=raw.abstains,
+        waits=raw.waits,
     )
 
 

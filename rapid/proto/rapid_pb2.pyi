@@ -302,7 +302,7 @@ class ProbeAck(_message.Message):
     def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ..., has_claim: _Optional[bool] = ..., elects: _Optional[bool] = ..., troubled: _Optional[bool] = ..., contact: _Optional[_Union[Endpoint, _Mapping]] = ..., timeout: _Optional[float] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
-    __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name", "to_seed", "abstains")
+    __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name", "to_seed", "abstains", "waits")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     K_FIELD_NUMBER: _ClassVar[int]
@@ -314,6 +314,7 @@ class JoinRequest(_message.Message):
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     TO_SEED_FIELD_NUMBER: _ClassVar[int]
     ABSTAINS_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FIELD_NUMBER: _ClassVar[int]
     node_id: bytes
     protocol: int
     k: int
@@ -325,7 +326,8 @@ class JoinRequest(_message.Message):
     cluster_name: str
     to_seed: bool
     abstains: bool
-    def __init__(self, node_id: _Optional[bytes] = ..., protocol: _Optional[int] = ..., k: _Optional[int] = ..., h: _Optional[int] = ..., l: _Optional[int] = ..., expected_cluster_id: _Optional[bytes] = ..., attempt: _Optional[int] = ..., candidate: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., to_seed: _Optional[bool] = ..., abstains: _Optional[bool] = ...) -> None: ...
+    waits: bool
+    def __init__(self, node_id: _Optional[bytes] = ..., protocol: _Optional[int] = ..., k: _Optional[int] = ..., h: _Optional[int] = ..., l: _Optional[int] = ..., expected_cluster_id: _Optional[bytes] = ..., attempt: _Optional[int] = ..., candidate: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., to_seed: _Optional[bool] = ..., abstains: _Optional[bool] = ..., waits: _Optional[bool] = ...) -> None: ...
 
 class JoinReply(_message.Message):
     __slots__ = ("status", "cluster_id", "version", "observers", "detail", "node_id", "attempt", "old_observers", "recent", "cluster_name", "hold", "remembers", "crowd")

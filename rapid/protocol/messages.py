@@ -129,7 +129,7 @@ class JoinRequest:
     ``expected_cluster_id`` is the cluster to join, if it matters. ``candidate``: the sender wants to found a
     cluster and asks for a vote. The reply repeats ``attempt``, because a seed may answer from another
     address. ``to_seed``: the receiver is one of the sender's seeds. ``abstains``: the sender cannot be a
-    candidate, so higher seeds need not wait for it.
+    candidate, so higher seeds need not wait for it. ``waits``: the sender does not ask all seeds.
     """
 
     sender: Endpoint
@@ -144,6 +144,7 @@ class JoinRequest:
     cluster_name: str = ""
     to_seed: bool = False
     abstains: bool = False
+    waits: bool = False
 
 
 @dataclass(slots=True)

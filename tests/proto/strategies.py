@@ -193,6 +193,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             cluster_name=names,
             to_seed=st.booleans(),
             abstains=st.booleans(),
+            waits=st.booleans(),
         ),
         JoinReply: whole(
             JoinReply,

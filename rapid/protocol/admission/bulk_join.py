@@ -45,6 +45,7 @@ from rapid.protocol.admission.sponsor import Sponsor
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.join.join_attempt import JoinAttempt
+from rapid.protocol.join.pacing import LONG_LIST
 from rapid.protocol.join.timeouts import longest_wait
 from rapid.protocol.messages import Joiners, JoinRequest, ObserveRequest, Snapshot
 
@@ -129,6 +130,17 @@ class BulkJoin:
         """Add a joiner to the next cut, after the cluster's only member has probed it."""
         self._intake.add(joiner, now)
         self._flush_and_schedule(now)
+
+    def absorb(self, joiner: Member, now: float) -> bool:
+        """Add a joiner that this observer has verified to the crowd that has followed it, if there is one.
+
+        A view with only the first joiners would discard the trees of all the others.
+        """
+        sponsor = self._sponsor_for(*self._position) if self.size and self._may_admit(joiner) else None
+        if sponsor is not None:
+            sponsor.verified.append(joiner)
+            self._flush_and_schedule(now)
+        return sponsor is not None
 
     def withdraw(self, endpoint: Endpoint, node_id: NodeId, now: float) -> bool | None:
         """Try to drop a joiner that has given up. Return whether it may be admitted; None if unknown."""
@@ -215,9 +227,16 @@ class BulkJoin:
             self._backlog.clear()
         if sponsor is not None:
             self._backlog.append(partial(self._answer_entry, entry) for entry in sponsor.cohort)
-        if joined and self.crowd.mass_join_size and sponsor is None:
+        # those with a long list ask seldom
+        if (
+            joined
+            and sponsor is None
+            and (self.crowd.mass_join_size or len(self._context.seeds) > LONG_LIST + 1)
+        ):
             self._backlog.append(self._replay(self._answer))
-        if cut is None and sponsor is None:
+            for request, _, _ in self.crowd.arrivals():  # so that one view admits them all
+                self._expect(request.sender, now)
+        if cut is None and sponsor is None and not (joined and self.crowd.mass_join_size):
             self.crowd.clear()
         else:  # a seed that has just joined keeps the part of its crowd that is still outside
             self.crowd.remove_admitted(epoch.configuration.members if cut is None else cut.joined, now)
@@ -252,8 +271,8 @@ class BulkJoin:
         collector = self._epoch.configuration.voters[0]
         return None if collector == self._context.me else collector
 
-    def _sponsor_for(self, cluster_id: ClusterId, version: int) -> Sponsor | None:
-        if (cluster_id, version) != self._position:
+    def _sponsor_for(self, cluster_id: ClusterId | None, version: int) -> Sponsor | None:
+        if cluster_id is None or (cluster_id, version) != self._position:
             return None
         if self._sponsor is None:
             self._sponsor = Sponsor(self._context, cluster_id, version)

@@ -341,7 +341,7 @@ class JoinHandler:
         rings = self._rings_of(joiner.member, epoch.configuration)
         if epoch.configuration.is_single:
             self.bulk.batch(joiner.member, now)
-        elif rings:
+        elif rings and not self.bulk.absorb(joiner.member, now):
             epoch.alert(joiner.member, Status.UP, rings, now)
             if self._joiner_probes.expects_more:
                 epoch.batch.expect_more(now)

@@ -31,23 +31,29 @@ class BootstrapElection:
         self._me = me
         self._grant_lifetime = 3 * settings.join_attempt_timeout
         self._seen: dict[Endpoint, float] = {}
-        self._seen_seeds: dict[Endpoint, None] = {}
+        self._seen_seeds: dict[Endpoint, float] = {}
+        """The seen seeds, and when each was first seen or has last asked this process."""
         self._abstaining: set[Endpoint] = set()
         self._grants: dict[Endpoint, float] = {}
         self._candidate: Endpoint | None = None
         self._until = -inf
 
-    def on_seen(self, process: Endpoint, seed: bool, now: float) -> None:
-        """Record a process that is not in a cluster. ``seed`` is true if it answered at a seed's address."""
+    def on_seen(self, process: Endpoint, seed: bool, now: float, *, will_ask: bool = True) -> None:
+        """Record a process that is not in a cluster. ``seed`` is true if it answered at a seed's address.
+
+        A lower seed that ``will_ask`` this process gets some time for that, before it is passed over.
+        """
         if len(self._seen) >= SEEN_LIMIT and process not in self._seen:
             return  # anyone can send requests, so the table is bounded
         self._seen[process] = now
         if seed:
-            self._seen_seeds[process] = None
+            self._seen_seeds.setdefault(process, now if will_ask else -inf)
 
     def on_requested(self, request: JoinRequest, seed: bool, now: float) -> None:
         """Record a process that asks for a cluster, and whether it may become a candidate."""
         self.on_seen(request.sender, seed, now)
+        if request.sender in self._seen_seeds:
+            self._seen_seeds[request.sender] = now
         if request.abstains and request.sender in self._seen:
             self._abstaining.add(request.sender)
         else:
@@ -64,11 +70,13 @@ class BootstrapElection:
                 del self._seen[process]
                 self._seen_seeds.pop(process, None)
                 self._abstaining.discard(process)
+        # a seed that answers but never asks, perhaps because it cannot connect, would never be elected
+        asking = (seed for seed, at in self._seen_seeds.items() if now <= at + self._grant_lifetime)
         return (
             self.is_seed
             and len(self._seen) + 1 >= self.expected
             and not self._has_granted(now)
-            and all(self._me < seed or seed in self._abstaining for seed in self._seen_seeds)
+            and all(self._me < seed or seed in self._abstaining for seed in asking)
         )
 
     def grant(self, process: Endpoint, now: float) -> bool:

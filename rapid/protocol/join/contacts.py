@@ -88,6 +88,12 @@ class Contacts:
     def first_seed(self) -> Endpoint | None:
         return next(iter(self._discovered), None)
 
+    def rank_seeds(self, *, by_address: bool) -> tuple[list[Endpoint], int]:
+        """Return the other seeds in their order, and how many precede this process: all, if it is no seed."""
+        order = sorted({*self._discovered, *self._own_seeds}) if by_address else self._discovered
+        others = [seed for seed in order if seed not in self._own_addresses]
+        return others, next((n for n, seed in enumerate(order) if seed in self._own_addresses), len(order))
+
     @property
     def is_first_seed(self) -> bool:
         """Whether this process is the first seed."""

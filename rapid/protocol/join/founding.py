@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from math import inf
 
-from rapid.overlay.member import ClusterId, Endpoint, NodeId
+from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.context import Context
 from rapid.protocol.founding_rules import ProcessFacts, Rule, decide
 from rapid.protocol.join.bootstrap_election import BootstrapElection
@@ -90,19 +90,20 @@ class Founding:
             self.is_electing and self._update_election(now) is Rule.VOTE and self._election.is_candidate(now)
         )
 
-    def create_request(
-        self, node_id: NodeId, attempt: int, now: float, *, to_seed: bool, cluster_id: ClusterId | None = None
-    ) -> JoinRequest:
-        """Create a join request, which also asks for a vote if this process is the candidate for founder."""
+    def create_request(self, node_id: NodeId, attempt: int, *, to_seed: bool) -> JoinRequest:
+        """Create a join request, which says whether this process can be the founder."""
         me, settings = self._context.me, self._context.settings
-        request = JoinRequest(me, node_id, PROTOCOL_VERSION, settings.k, settings.h, settings.l, cluster_id)
-        request.attempt, request.to_seed, request.candidate = attempt, to_seed, self.is_candidate(now)
-        request.abstains = self.is_electing and not self._election.is_seed
+        request = JoinRequest(me, node_id, PROTOCOL_VERSION, settings.k, settings.h, settings.l)
+        request.attempt, request.to_seed = attempt, to_seed
+        request.abstains = not self._election.is_seed if self.is_electing else not self._is_eligible
         return request
 
     def vote(self, request: JoinRequest, now: float) -> JoinStatus:
         """Return the status for a join request: a vote, if its sender asks to be elected as the founder."""
-        contacts, is_voter = self.contacts, self.is_electing or self._is_survivor
+        contacts = self.contacts
+        # a listed worker has no use for bootstrap_expect, but counts among the seeds. It never founds
+        is_worker = contacts.lists_itself and not self._context.member.votes
+        is_voter = self.is_electing or self._is_survivor or is_worker
         if not is_voter or now < contacts.cluster_until or request.sender == self._context.me:
             return JoinStatus.NOT_A_MEMBER
         if self.is_electing:
@@ -115,11 +116,12 @@ class Founding:
                 return JoinStatus.GRANTED
         return JoinStatus.NOT_A_MEMBER
 
-    def count(self, reply: JoinReply, asked: Asked | None, now: float) -> None:
+    def count(self, reply: JoinReply, asked: Asked | None, now: float, *, will_ask: bool = True) -> None:
         """Record the reply of a process outside any cluster, and count any vote for this candidate."""
         election, contacts = self._election, self.contacts
         if self.is_electing:
-            election.on_seen(reply.sender, asked is not None and asked.seed in contacts.next_seeds, now)
+            is_seed = asked is not None and asked.seed in contacts.next_seeds
+            election.on_seen(reply.sender, is_seed, now, will_ask=will_ask)
         if (
             asked is not None
             and reply.status is JoinStatus.GRANTED

@@ -14,9 +14,10 @@ from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, Contacts, TrustedC
 from rapid.protocol.join.founding import Founding
 from rapid.protocol.join.join_round import JoinRound
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
+from rapid.protocol.join.pacing import LONG_LIST, Pacing
 from rapid.protocol.join.phases import Asked, Asking, Fetching, Observed, Phase, Target, Waiting, Withdrawing
 from rapid.protocol.join.seed_answers import Answer
-from rapid.protocol.join.timeouts import Timeouts
+from rapid.protocol.join.timeouts import wait_in_crowd
 from rapid.protocol.messages import (
     Admitted,
     EmbargoNotice,
@@ -82,7 +83,11 @@ class JoinAttempt:
         self._began, self._founds = now, founds
         election = BootstrapElection(member.endpoint, expected if founds else 1, settings)
         self.founding = Founding(context, self._contacts, election, is_eligible=founds and member.votes)
-        self._timeouts = Timeouts(settings)
+        self._pacing = Pacing(context, self._contacts, is_electing=self.founding.is_electing)
+        self._has_asked_all = False
+        """Whether the last round was whole."""
+        self._progress = (0, 0)
+        """The latest view and the largest crowd that a seed has reported."""
         self.waits_since = now
         """When the wait for a crowd began, as opposed to the wait for a seed or for its cluster."""
         self._awaits_cluster = False
@@ -96,21 +101,25 @@ class JoinAttempt:
         """Why a cluster has not admitted this process. While a seed is a member, that explains the most."""
         self._refusal: str | None = None
         """A seed's refusal. It explains more than the silence of a seed that was asked later."""
-        self._may_replace_round = False
-        """Whether the next round has not begun, and has only seeds that were just asked."""
-        self.on_discovered(seeds)
-        self._asking = Asking(settings, self._next_round())
+        self._contacts.on_discovered(seeds)
+        self._pacing.on_discovered(now)
+        self._asking = Asking(settings, self._next_round(now))
         self._fetching = Fetching(self._outbox)
         self._phase: Phase = self._asking
         self.due = now
 
     def on_discovered(self, seeds: Sequence[Endpoint]) -> None:
-        """Set the seeds for the next round."""
-        contacts = self._contacts
+        """Set the seeds for the next round. A client asks new seeds next, since dead ones delay it long."""
+        contacts, pacing, now = self._contacts, self._pacing, self._context.now
+        known, unasked = {*contacts.next_seeds}, contacts.answers.select(None)
+        self._has_asked_all &= pacing.is_long  # a short list does not stand for a long one
         contacts.on_discovered(seeds)
-        # a follower waits long for each silent seed, so one more round of old addresses could time it out
-        if self._may_replace_round and self._is_follower and {*contacts.next_seeds} != {*contacts.seeds}:
-            self._asking.round, self._may_replace_round = self._next_round(), False
+        pacing.on_discovered(now)
+        if pacing.is_client and known != {*contacts.next_seeds}:
+            self._asking.round.drop(known.difference(contacts.next_seeds, unasked))
+            for seed in reversed(pacing.order(contacts.next_seeds, now)):
+                if seed not in known:
+                    self._asking.round.put_first(seed)
 
     def may_be_admitted(self, now: float) -> bool:
         """Return whether the cluster may still admit this process."""
@@ -162,10 +171,10 @@ class JoinAttempt:
             return
         if self._asking.awaits(endpoint):
             self._asking.cancel(endpoint)
-            self._timeouts.on_heard()
             self._restart_wait(now)
             self._last_problem = Reason(f"seed {endpoint} cannot be reached", Cause.SEED_ABSENT)
-            self._ask_next_now(now)
+            if self._pacing.on_unreachable(endpoint, now):
+                self._ask_next_now(now)
         if endpoint == self._relay:
             self._relay, self._phase = None, self._asking
             self._ask_next_now(now)
@@ -212,9 +221,11 @@ class JoinAttempt:
         An unknown cluster may be unrelated and probing an earlier process at this address. Its probe still
         postpones founding. ``as_seed`` is true if the member looks for any process at this address.
         """
-        if cluster_id is None or not size or self._contacts.is_asked(sender):
+        if cluster_id is None or not size or self.has_given_up or self._cluster_id not in (None, cluster_id):
             return
-        if self.has_given_up or self._cluster_id not in (None, cluster_id):
+        if self._contacts.is_asked(sender):
+            if self._pacing.is_waiting(now) and self._target is None and not self._asking.pending:
+                self._ask_first(sender, now)
             return
         self._contacts.record_live_cluster(cluster_id, now)
         wanted = cluster_id == self._cluster_id
@@ -239,27 +250,35 @@ class JoinAttempt:
 
     def serves(self, request: JoinRequest) -> bool:
         """Return whether this seed, itself still joining, may tell the request's sender to wait for it."""
-        is_follower = request.sender not in self._contacts.seeds and not request.candidate
+        is_client = request.sender not in self._contacts.seeds and not request.candidate
         is_electing = self.founding.is_electing and self.contact is None
-        return is_follower and self.is_seed and not is_electing and not self.has_given_up
+        return is_client and self.is_seed and not is_electing and not self.has_given_up
 
     @property
     def is_seed(self) -> bool:
         return self._contacts.is_seed
 
-    def describe_clusters(self, joiner: Endpoint, now: float) -> tuple[bool, ClusterId | None]:
+    def describe_clusters(self, request: JoinRequest, now: float) -> tuple[bool, ClusterId | None]:
         """Return two facts for the reply to another joiner.
 
         The first is whether this process refrains from founding, because it has recently heard of a living
         cluster. The second is the id of a cluster that is known to have ended, or None. It is given only
-        during an election, and only to a joiner that is not a seed.
+        during an election, and only to a joiner that does not ask all seeds.
         """
-        # a joiner that is no seed asks no survivor, and would withhold its vote while survivors probe it
-        is_follower = self.founding.is_electing and joiner not in self._contacts.seeds
-        return now < self._contacts.cluster_until, self._contacts.ended if is_follower else None
+        # that joiner may ask no survivor, and would withhold its vote while survivors probe it
+        is_relying = request.sender not in self._contacts.seeds or request.waits
+        ended = self._contacts.ended if self.founding.is_electing and is_relying else None
+        return now < self._contacts.cluster_until, ended
 
     def on_requested(self, request: JoinRequest, now: float) -> JoinStatus:
         """Return the status for another joiner's request: a vote for it as founder, or NOT_A_MEMBER."""
+        caller = request.sender
+        if self._pacing.on_requested(request, now):
+            has_answered = self._contacts.answers.get(caller) in (Answer.OUTSIDE, Answer.HESITANT)
+            if self._asking.awaits(caller) and self._phase_at(now) is self._asking:  # it is busy, but runs
+                self._schedule(self._asking.extend(now + self._pacing.patience), now)
+            elif not (has_answered or self._asking.awaits(caller)):
+                self._ask_first(caller, now)  # to be in its crowd
         return self.founding.vote(request, now) if self._founds else JoinStatus.NOT_A_MEMBER
 
     def on_replied(self, reply: JoinReply, now: float) -> Outcome | None:
@@ -272,25 +291,29 @@ class JoinAttempt:
         if asked is None and not self.expects(reply.sender):
             self._outbox.reject("unrequested_reply", reply.sender)
             return None
-        self._timeouts.on_heard(reply.crowd)
-        self._timeouts.renew_patience(is_busy=bool(reply.crowd or (reply.attempt and asked is None)))
+        is_late = bool(reply.attempt) and asked is None
+        self._pacing.on_answered(None if asked is None else asked.seed, reply.crowd, is_late=is_late)
         self._restart_wait(now)
         self._awaits_cluster = asked is not None and reply.cluster_id is None
-        if reply.status is JoinStatus.WAITING and not self._is_follower:
-            # seeds would confirm each other's belief in a cluster that has ended
-            reply = replace(reply, status=JoinStatus.NOT_A_MEMBER, cluster_id=None, crowd=0)
-        if not self._contacts.is_refused and self._timeouts.is_progress(reply.version, reply.crowd):
+        evidence = reply
+        if reply.status is JoinStatus.WAITING and (self.founding.is_electing or not self._pacing.is_client):
+            # those who elect a founder would confirm each other's belief in a cluster that has ended
+            evidence = replace(reply, status=JoinStatus.NOT_A_MEMBER, cluster_id=None, crowd=0)
+            reply = reply if self._pacing.is_client and reply.cluster_id else evidence
+        if not self._contacts.is_refused and reply.crowd and (reply.version, reply.crowd) > self._progress:
+            self._progress = reply.version, reply.crowd
             self._extend_deadline(now)
-        self._contacts.on_answered(reply, now)
+        self._contacts.on_answered(evidence, now)
         if reply.node_id == self.member.node_id:
             if asked is not None and asked.seed in self._contacts.next_seeds:
                 # the seed is another address of this process, or a balancer that also leads to others
                 self._asking.round.repeat(asked.seed, SELF_CHECKS)
                 self._contacts.record_own_address(asked.seed)
+                self._pacing.on_discovered(now)
             self._ask_next_now(now)
             return None
         if asked is not None:
-            self._contacts.on_seed_answered(asked.seed, reply)
+            self._contacts.on_seed_answered(asked.seed, evidence)
             if asked.seed != reply.sender:
                 self._contacts.record_alias(asked.seed)
         self._contacts.expect_senders(reply.sender, *reply.observers, *reply.old_observers)
@@ -301,13 +324,13 @@ class JoinAttempt:
         asked = self._asking.pending.pop(reply.attempt, None)
         if asked is None:
             return None
-        self._contacts.answers.record(asked.seed, Answer.FOREIGN)
+        self._contacts.answers.record(asked.seed, Answer.MISNAMED if reply.recent else Answer.FOREIGN)
         mine, theirs = self._outbox.cluster_name, reply.cluster_name
         detail = f"this process has the cluster name {mine!r}, and the seed has {theirs!r}"
         waits = self._founds and (
             self.founding.is_electing or (self._contacts.is_first_seed and self.member.votes)
         )
-        if waits and self._context.witness is not None:
+        if waits and self._context.witness is not None and not reply.recent:
             detail += "; it founds no cluster while the witness lists a running replica with another name"
         return self._on_refusal(reply.sender, Reason(detail, Cause.OTHER_NAME), asked, now, final=not waits)
 
@@ -329,16 +352,8 @@ class JoinAttempt:
         self._phase = phase
         self._schedule(phase.until, now)
 
-    @property
-    def _is_follower(self) -> bool:
-        """Whether this is the first join of a process that is not a seed, and so may be part of a crowd.
-
-        An election counts the processes that ask each seed, so its participants keep asking all.
-        """
-        return self._is_first_join and not self._contacts.is_seed and not self.founding.is_electing
-
     def _restart_wait(self, now: float) -> None:
-        if self._awaits_cluster or not self._timeouts.is_busy:
+        if self._awaits_cluster or not self._pacing.is_busy:
             self.waits_since = now
 
     def _extend_deadline(self, now: float) -> None:
@@ -369,7 +384,8 @@ class JoinAttempt:
             self._last_problem = Reason(f"seed {reply.sender} is not in a cluster yet", Cause.SEED_STARTING)
             self._relay = reply.sender
             self._asking.round.put_first(reply.sender)
-            self._enter(Waiting(now + self._timeouts.wait_in_crowd(0.0, reply.crowd)), now)
+            self._pacing.postpone(until := now + wait_in_crowd(self._settings, 0.0, reply.crowd))
+            self._enter(Waiting(until), now)
 
     def _on_observers_refused(self, reply: JoinReply, now: float) -> None:
         """Record that some observers refuse this joiner, and retry sooner, since the rest may be too few."""
@@ -418,11 +434,22 @@ class JoinAttempt:
         self._last_problem = Reason(f"seed {reply.sender} is not in a cluster yet", Cause.SEED_STARTING)
         if self.former is not None and asked is not None and asked.seed == reply.sender:
             self.former.record_outsider(reply.sender, reply.node_id)
-        self._asking.round.add(reply.observers)
-        self.founding.count(reply, asked, now)
-        if self._founds and reply.status is JoinStatus.GRANTED and self.founding.decide(now) is Rule.ELECT:
+        pacing, asking = self._pacing, self._asking
+        self.founding.count(reply, asked, now, will_ask=not pacing.is_long)
+        may_found = self._founds and (self._has_asked_all or not pacing.is_long)
+        if may_found and reply.status is JoinStatus.GRANTED and self.founding.decide(now) is Rule.ELECT:
             return self._end(FoundCluster(Rule.ELECT))
-        self._ask_next_now(now)
+        if asked is not None and pacing.is_waiting(now):
+            asking.round.cut_short()
+        elif asked is not None and pacing.is_long:
+            asking.extend(now + pacing.patience)  # a seed that is in a cluster is the busiest
+        asking.round.add(reply.observers)
+        wait = pacing.wait_after_answer(reply.crowd, now, is_late=asked is None)
+        if wait and self._phase_at(now) is asking:
+            self._relay = reply.sender
+            self._enter(Waiting(now + wait), now)
+        else:
+            self._ask_next_now(now)
         return None
 
     def _ask_observers(self, reply: JoinReply, cluster_id: ClusterId, now: float) -> None:
@@ -463,35 +490,47 @@ class JoinAttempt:
             self._outbox.send(observer, request)
         # an earlier process at this address has to be removed first, and the notice of it may be lost
         timeout = self._settings.join_attempt_timeout * (1 if reply.old_observers else OBSERVER_WAIT)
-        self._enter(Observed(now + self._timeouts.wait_in_crowd(timeout, reply.crowd)), now)
+        self._pacing.postpone(until := now + wait_in_crowd(self._settings, timeout, reply.crowd))
+        self._enter(Observed(until), now)
 
     def _continue_round(self, now: float) -> Outcome | None:
         """Ask the next peer, wait for the last answers, or end the round."""
         asking = self._asking
+        asking.extend(until := asking.asked_at + self._pacing.wait_under_load(now))
+        if self._pacing.is_client and now < until:
+            self._schedule(until, now)
+            return None
         for seed in asking.expire(now):
             self._contacts.answers.record(seed, Answer.SILENT)
             self._last_problem = Reason(f"seed {seed} does not answer", Cause.SEED_ABSENT)
         if asking.round:
             self._ask_next(now)
-            # seeds are few, and founding waits for their rounds
-            wait = self._timeouts.wait_for_seed(is_last=not asking.round, backs_off=self._is_follower)
-            limit = self._timeouts.limit_wait(len(self._contacts.seeds), now) if asking.round else inf
-            self._schedule(now + min(wait, limit), now)
         elif asking.pending:
-            self._schedule(min(asked.until for asked in asking.pending.values()), now)
+            self._schedule(asking.next_timeout, now)
         else:
             return self._end_round(now)
         return None
 
     def _ask_next(self, now: float) -> None:
-        """Send a join request to the next peer, asking for its vote if this process is the candidate."""
-        seed, self._may_replace_round = self._asking.ask_next(now), False
-        self._contacts.answers.on_asked(seed)
-        to_seed = self._is_first_join and seed in self._contacts.seeds
-        request = self.founding.create_request(
-            self.member.node_id, self._asking.attempt, now, to_seed=to_seed, cluster_id=self._cluster_id
-        )
-        self._outbox.send(seed, request)
+        """Ask the next peer. A caller asks the whole round, and so does a candidate, since votes expire."""
+        asking, pacing, contacts = self._asking, self._pacing, self._contacts
+        waits = pacing.is_waiting(now)
+        is_candidate = self.founding.is_candidate(now) and not waits
+        is_calling = now >= pacing.turn and asking.attempt > 0  # in a running cluster, one request is enough
+        if is_calling and not self._has_asked_all:
+            asking.reset_backoff()
+        if asking.attempt == 1 and asking.pending and self._is_first_join and not pacing.is_client:
+            self._outbox.put(Discover())  # the first seed may be slow because the list is filling up
+        for _ in range(len(asking.round) if is_calling or is_candidate else 1):
+            contacts.answers.on_asked(seed := asking.ask_next(now))
+            to_seed = self._is_first_join and seed in contacts.next_seeds
+            request = self.founding.create_request(self.member.node_id, asking.attempt, to_seed=to_seed)
+            request.expected_cluster_id = self._cluster_id
+            request.candidate, request.waits = is_candidate, waits
+            self._outbox.send(seed, request)
+        if pacing.is_long:
+            asking.extend(now + pacing.patience)
+        self._schedule(now + pacing.wait_for_seed(seed, now, is_last=not asking.round), now)
 
     def _has_searched(self, now: float) -> bool:
         """Return whether all peers were asked for long enough, and any former cluster has ended."""
@@ -499,26 +538,34 @@ class JoinAttempt:
         # a single seed has no other to wait for
         delay = self._settings.bootstrap_delay if contacts.seeds or contacts.next_seeds else 0.0
         # an evicted process draws other former members for each round, and need not ask those again
-        has_asked_all = set(contacts.next_seeds) <= {*contacts.seeds, *(former.replaced if former else ())}
-        return has_asked_all and now >= self._began + delay and (former is None or former.has_ended)
+        is_current = set(contacts.next_seeds) <= {*contacts.seeds, *(former.replaced if former else ())}
+        is_due = now >= self._began + delay and (former is None or former.has_ended)
+        return self._has_asked_all and is_current and is_due
 
     def _end_round(self, now: float) -> Outcome | None:
         """End a round without admission: found a cluster if allowed, or back off and ask again."""
+        self._has_asked_all = self._asking.round.is_whole
         if self._founds and (rule := self.founding.decide(now)).founds and self._has_searched(now):
             return self._end(FoundCluster(rule))
         self._outbox.put(Discover())
         self._schedule(now + self._asking.back_off() * (0.5 + self._rng.random()), now)
-        self._timeouts.renew_patience()
-        self._may_replace_round = {*self._contacts.next_seeds} <= {*self._contacts.seeds}
-        self._asking.round = self._next_round()
+        self._pacing.reset_silence()
+        self._asking.round = self._next_round(now)
         return None
 
-    def _next_round(self) -> JoinRound:
-        peers = self._contacts.begin_round()
-        if self._is_follower and len(peers) > 1:  # so that the seeds share the joiners
-            first = self._rng.randrange(len(peers))
-            peers = peers[first:] + peers[:first]
-        return JoinRound(self.member.endpoint, (*peers, *self.founding.peers))
+    def _next_round(self, now: float) -> JoinRound:
+        peers = self._pacing.order(self._contacts.begin_round(), now)
+        voters = self.founding.peers
+        if len(voters) > LONG_LIST and not self._pacing.is_long:
+            del voters[2 * self._context.options.bootstrap_expect :]  # or each seed would ask the whole crowd
+        return JoinRound(self.member.endpoint, (*peers, *voters))
+
+    def _ask_first(self, peer: Endpoint, now: float) -> None:
+        """Stop waiting at a seed and ask this peer, unless an admission is pending."""
+        if isinstance(self._phase_at(now), Asking | Waiting):
+            self._phase = self._asking
+            self._asking.round.put_first(peer)
+            self._ask_next_now(now)
 
     def _ask_next_now(self, now: float) -> None:
         """Send the next peer a join request immediately, unless an admission is pending or announced."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 from rapid.overlay.member import Endpoint
 
@@ -18,6 +18,7 @@ class JoinRound:
         self._known = {me, *self._waiting}
         self._postponed: set[Endpoint] = set()
         self._room = PEERS_LIMIT
+        self.is_whole = True
 
     def __len__(self) -> int:
         """Return how many peers are still to be asked."""
@@ -40,6 +41,15 @@ class JoinRound:
         self._room -= len(new)
         self._known.update(new)
         self._waiting += new
+
+    def drop(self, peers: Container[Endpoint]) -> None:
+        self._waiting = [peer for peer in self._waiting if peer not in peers]
+
+    def cut_short(self) -> None:
+        """Ask no further peer, except those that are added later."""
+        if self.is_whole:
+            self._known.difference_update(self._waiting)
+            self._waiting, self.is_whole = [], False
 
     def repeat(self, peer: Endpoint, times: int) -> None:
         """Ask this peer so many more times, after all others."""

@@ -47,6 +47,7 @@ class Asking:
         self.attempt = 0
         self.pending: dict[int, Asked] = {}
         """The unanswered requests, by their numbers."""
+        self.asked_at = self._extended_to = -inf
         self.refusals: set[Endpoint] = set()
         """The seeds that have refused this process in this round."""
 
@@ -55,9 +56,18 @@ class Asking:
         """Whether there is a next peer to ask, or the round is over."""
         return bool(self.round) or not self.pending
 
+    @property
+    def next_timeout(self) -> float:
+        return max(self._extended_to, min(asked.until for asked in self.pending.values()))
+
+    def extend(self, until: float) -> float:
+        """Let no request time out before this time, or an earlier extension. Return the later of the two."""
+        self._extended_to = max(self._extended_to, until)
+        return self._extended_to
+
     def ask_next(self, now: float) -> Endpoint:
         """Number a request to the next peer of the round, and return that peer."""
-        seed = self.round.take()
+        seed, self.asked_at = self.round.take(), now
         self.attempt = self.attempt % ATTEMPT_LIMIT + 1
         self.pending[self.attempt] = Asked(seed, now + self._settings.join_attempt_timeout)
         return seed
@@ -72,7 +82,7 @@ class Asking:
 
     def expire(self, now: float) -> list[Endpoint]:
         """Drop the requests that have timed out, and return their seeds."""
-        expired = [attempt for attempt, asked in self.pending.items() if asked.until <= now]
+        expired = [number for number, one in self.pending.items() if max(one.until, self._extended_to) <= now]
         return [self.pending.pop(attempt).seed for attempt in expired]
 
     def back_off(self) -> float:

@@ -141,7 +141,8 @@ class Replacement:
             self._attempt = self._attempt - 1 if self._attempt > ATTEMPT_LIMIT // 2 else ATTEMPT_LIMIT
             self._pending[self._attempt] = Asked(peer, self._round_ends)
             contacts.answers.on_asked(peer)
-            to_seed = peer in contacts.next_seeds
-            context.outbox.send(
-                peer, founding.create_request(context.node_id, self._attempt, now, to_seed=to_seed)
+            request = founding.create_request(
+                context.node_id, self._attempt, to_seed=peer in contacts.next_seeds
             )
+            request.candidate = is_candidate
+            context.outbox.send(peer, request)

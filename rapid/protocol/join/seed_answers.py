@@ -26,6 +26,8 @@ class Answer(Enum):
     """It is in a cluster that may have a quorum, or is about to join one."""
     FOREIGN = auto()
     """It has another cluster name."""
+    MISNAMED = auto()
+    """It has another cluster name, but was never in a cluster."""
 
     @classmethod
     def of(cls, reply: JoinReply) -> Answer:

@@ -68,11 +68,12 @@ def turn_away(
     status: JoinStatus = JoinStatus.NOT_A_MEMBER,
     members: Sequence[Endpoint] = (),
     ended: ClusterId | None = None,
+    crowd: int = 0,
 ) -> None:
     """Tell a joiner that this process cannot admit it. It may name ``members`` that can."""
     context = parts.context
     reply = JoinReply(context.me, status, ended, 0, tuple(members), detail, context.node_id, request.attempt)
-    reply.remembers = context.remembers
+    reply.remembers, reply.crowd = context.remembers, crowd
     context.outbox.answer(token, request.sender, reply)
 
 
@@ -110,7 +111,13 @@ def on_other_name(parts: Parts, state: State, message: Named, token: Token, now:
         return
     elif isinstance(message, JoinReply) and isinstance(state, Joining | Rejoining) and state.attempt:
         follow_attempt(parts, state.attempt, state.attempt.foreign(message, now), now)
-    elif reply := cluster_names.answer(message, context.me, context.node_id, context.outbox.cluster_name):
+    elif reply := cluster_names.answer(
+        message,
+        context.me,
+        context.node_id,
+        context.outbox.cluster_name,
+        is_new=context.configuration is None,
+    ):
         context.stats["joins_rejected"] += isinstance(message, JoinRequest)
         context.outbox.answer(token, message.sender, reply)
 

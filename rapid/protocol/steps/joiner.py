@@ -43,9 +43,9 @@ def on_probe(parts: Parts, state: Joiner, probe: Probe, token: Token, now: float
 def on_join_request(parts: Parts, state: Joining, request: JoinRequest, token: Token, now: float) -> None:
     status, bulk = state.attempt.on_requested(request, now), parts.join_handler.bulk
     if status is JoinStatus.GRANTED or not bulk.keep_waiting(request, token, state.attempt):
-        hesitates, ended = state.attempt.describe_clusters(request.sender, now)
+        hesitates, ended = state.attempt.describe_clusters(request, now)
         detail = HESITATES if hesitates else common.NO_CLUSTER
-        common.turn_away(parts, request, token, detail, status=status, ended=ended)
+        common.turn_away(parts, request, token, detail, status=status, ended=ended, crowd=bulk.size)
 
 
 def on_ack(parts: Parts, state: Joiner, ack: ProbeAck, token: Token, now: float) -> None:

@@ -180,15 +180,16 @@ def test_a_process_becomes_a_candidate_once_it_has_seen_enough_others() -> None:
     assert joiner.join_requests[-1].candidate
 
 
-def test_a_process_is_not_a_candidate_while_it_sees_a_lower_seed() -> None:
+def test_a_process_is_not_a_candidate_while_a_lower_seed_asks_it() -> None:
     joiner = among(0, 1, 2, me=1, expected=2)
     for number in (0, 2):
         joiner.seeds[at(number)] = saying(JoinStatus.NOT_A_MEMBER, at(number))
-    joiner.run(5.0)
+    for _ in range(5):
+        joiner.joining.on_requested(JoinRequest(at(0), NodeId(b"s" * 16), 1, 10, 9, 3), joiner.now)
+        joiner.run(1.0)
     assert not any(request.candidate for request in joiner.join_requests)
-    del joiner.seeds[at(0)]
     joiner.run(2 * PATIENCE)
-    assert joiner.join_requests[-1].candidate, "the lower one is not seen any more"
+    assert joiner.join_requests[-1].candidate, "the lower one still answers, but no longer asks"
 
 
 def test_grants_of_processes_that_are_not_seeds_count_only_for_the_number() -> None:

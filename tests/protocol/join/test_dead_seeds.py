@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import pytest
 
-from rapid.protocol.join import timeouts
+from rapid.protocol.join import pacing
 from rapid.protocol.messages import JoinRequest
 from rapid.protocol.outputs import Discover
 from rapid.simulation import Processors, World
@@ -24,42 +24,44 @@ def time_requests(joiner, count):
 
 
 @pytest.mark.parametrize("is_seed", [False, True])
-@pytest.mark.parametrize("count", [6, 9, 27, 59])
+@pytest.mark.parametrize("count", [6, 9, 16, 27, 59])
 @pytest.mark.parametrize("refusing", [0, 2, 3, 7])
 def test_all_of_up_to_60_seeds_are_asked_within_nine_timeouts(count, is_seed, refusing):
     joiner = Joiner(*range(2 - is_seed, count + 2))
     asked = {*joiner.asked_first}
-    for number in range(1, count):
-        now, seed, _ = joiner.next_request()
-        asked.add(seed)
-        if refusing and number % refusing == 0:
-            joiner.attempt.unreachable(seed, now, refused=True)
+    while len(asked) < count and (now := joiner.attempt.due) < 60:
+        joiner.attempt.wake(now)
+        for seed, _ in joiner.sent():
+            asked.add(seed)
+            if refusing and len(asked) % refusing == 0:
+                joiner.attempt.unreachable(seed, now, refused=True)
     assert len(asked) == count
     assert now < 8.5 * WAIT
 
 
-def test_the_first_seeds_of_each_round_have_time_to_answer_however_long_the_list():
-    times = time_requests(Joiner(*range(2, 202)), 203)
+def test_the_first_seeds_of_each_round_have_time_to_answer():
+    times = time_requests(Joiner(*range(2, 18)), 19)
     assert times[:3] == [0.25, 1.25, 5.25]
-    assert min(after - before for before, after in pairwise(times)) == pytest.approx(0.05)
-    assert times[200] - times[199] == pytest.approx(4.0)
-    assert times[199] - times[198] > 4.0
+    assert min(after - before for before, after in pairwise(times)) == pytest.approx(3 / 16)
+    assert times[16] - times[15] == pytest.approx(4.0)
+    assert times[15] - times[14] > 4.0
 
 
 def test_five_seeds_are_never_hurried():
     assert time_requests(Joiner(*range(2, 7)), 4) == [0.25, 1.25, 5.25, 9.25]
 
 
-@pytest.mark.parametrize(("attempt", "last"), [(11, 5.3), (1, 9.25)], ids=["prompt", "late"])
+@pytest.mark.parametrize(("attempt", "last"), [(11, 5.4375), (1, 9.25)], ids=["prompt", "late"])
 def test_an_answer_interrupts_the_hurry_and_a_late_one_ends_it(attempt, last):
-    joiner = Joiner(*range(2, 62))
+    joiner = Joiner(*range(2, 18))
     now = time_requests(joiner, 10)[-1]
     joiner.hears(2, OUTSIDE, attempt, now * WAIT)
+    now += attempt == 1  # it stays with a seed that is busy
     assert [time - now for time in time_requests(joiner, 5)] == pytest.approx([0.0, 0.25, 1.25, 5.25, last])
 
 
 def test_a_joiner_that_has_heard_of_a_crowd_never_hurries():
-    joiner = Joiner(*range(2, 62))
+    joiner = Joiner(*range(2, 18))
     joiner.is_referred(0.1, crowd=32)
     assert [after - before for before, after in pairwise(time_requests(joiner, 6))] == pytest.approx([4] * 5)
 
@@ -120,12 +122,13 @@ def test_the_round_after_a_look_up_asks_its_result_and_keeps_the_pause(found):
     assert (times[0], set(asked)) == (due, {*map(at, found)})
 
 
-def test_a_late_look_up_does_not_start_a_round_again():
+def test_a_late_look_up_replaces_the_rest_of_the_round():
     joiner = Joiner(2, 3, 4)
     end_round(joiner)
     first = joiner.next_request()[1]
     joiner.attempt.on_discovered([first, at(5)])
-    assert {first, joiner.next_request()[1], joiner.next_request()[1]} == {at(2), at(3), at(4)}
+    assert joiner.next_request()[1] == at(5)
+    assert {joiner.next_request()[1], joiner.next_request()[1]} == {first, at(5)}
 
 
 @pytest.mark.parametrize("fallback", [(), (2,), (3,)])
@@ -134,9 +137,8 @@ def test_the_result_of_a_late_look_up_is_asked_although_a_prompt_one_follows(fal
     end_round(joiner)
     joiner.next_request()
     joiner.attempt.on_discovered([at(5)])
-    end_round(joiner)
     joiner.attempt.on_discovered([*map(at, fallback)])
-    assert joiner.next_request()[1] == at(5)
+    assert any(joiner.next_request()[1] == at(5) for _ in range(2))
 
 
 def test_a_mass_join_asks_busy_seeds_no_more_often_than_without_the_hurry(monkeypatch):
@@ -153,5 +155,5 @@ def test_a_mass_join_asks_busy_seeds_no_more_often_than_without_the_hurry(monkey
         return sent[JoinRequest]
 
     hurried = count_requests()
-    monkeypatch.setattr(timeouts, "FEW_SEEDS", 1000)
+    monkeypatch.setattr(pacing, "FEW_SEEDS", 1000)
     assert 2 * 92 < hurried <= count_requests()

@@ -1,5 +1,6 @@
 """The facts that a new process collects, and the rule that follows from them."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -92,8 +93,10 @@ def test_only_an_elector_tells_of_an_end_and_only_those_who_ask_no_survivor(foun
     attempt = JoinerHarness(at(0), at(1), founds=founds, expected=expected).joining
     (contacts := attempt.founding.contacts).record_live_cluster(HERE, 0.0)
     contacts.ended, now = HERE, contacts.cluster_until
-    assert attempt.describe_clusters(at(1), now) == (False, None)
-    assert attempt.describe_clusters(at(7), now) == (False, HERE if founds and expected > 1 else None)
+    request = JoinRequest(at(1), NodeId(bytes(16)), 1, 10, 9, 3)
+    assert attempt.describe_clusters(request, now) == (False, None)
+    for other in replace(request, sender=at(7)), replace(request, waits=True):
+        assert attempt.describe_clusters(other, now) == (False, HERE if founds and expected > 1 else None)
 
 
 def test_the_outcome_names_the_rule():

@@ -1,0 +1,190 @@
+"""Whom a joiner asks next, and how long it waits for the answer.
+
+A joiner asks its seeds in *rounds*, each seed when the one before has answered or is slow. If a whole cluster
+did that with a long list, every process would connect to every other. So at a first join with a long list:
+
+1. The seeds have the *order* in which they may found a cluster: by address in an election, and otherwise as
+   listed. A joiner's *rank* is the number of seeds before it.
+2. A *caller* asks all seeds at once. Only a caller founds a cluster, and only after a whole round.
+3. Every other joiner *waits*: it asks slowly, and ends its round at the first answer. Its rounds begin in
+   turn at the earliest caller, and at the seed after itself, which may be in a cluster.
+4. The first seed calls at once, and any other when no earlier seed has asked it for a while. As each waiting
+   seed asks the next running one, only the earliest takes over.
+
+docs/internals/design.md, "Who waits for whom", says what ends each wait. The constants count in
+``join_attempt_timeout``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf, log2
+
+from rapid.overlay.member import Endpoint
+from rapid.protocol.context import Context
+from rapid.protocol.join.contacts import Contacts
+from rapid.protocol.join.timeouts import wait_in_crowd
+from rapid.protocol.messages import JoinRequest
+
+LONG_LIST = 16
+"""With more other seeds than this, only callers ask them all."""
+ROUND = 3
+"""A short round and the pause after it. A running seed asks again within this time and its patience."""
+FIRST_WAIT, BACKOFF_FACTOR, MAX_SEED_WAIT = 0.25, 4, 4
+"""The wait for one seed of a short list. At a client, it grows with each unanswered request."""
+WAIT_PER_LAG = 100
+"""Timers that fire late show a crowded machine, on which an answer takes about this many times as long."""
+FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
+"""If more than ``FEW_SEEDS`` seeds all seem dead, they share a wait of ``SWEEP``. Each gets at least
+``SHORTEST_WAIT``."""
+
+
+class Pacing:
+    """Orders the peers of a joiner's rounds, and computes its waits, in seconds."""
+
+    def __init__(self, context: Context, contacts: Contacts, *, is_electing: bool) -> None:
+        self._context, self._contacts, self._is_electing = context, contacts, is_electing
+        self._timeout = context.settings.join_attempt_timeout
+        self._is_first_join = context.configuration is None
+        self._places: dict[Endpoint, int] = {}
+        """The other seeds in their order, if the list is long."""
+        self._rank = 0
+        self._draw = 0.0
+        """A random fraction, which keeps clients apart. They all have the last rank."""
+        self._caller: Endpoint | None = None
+        self._called_at = self._quiet_from = -inf
+        self._last_heard: Endpoint | None = None
+        self._wait = FIRST_WAIT
+        self._silent_since = inf
+        self.is_busy = False
+        """Whether a seed has reported a crowd, or has answered after the timeout."""
+
+    # -- whom to ask
+
+    @property
+    def is_client(self) -> bool:
+        """Whether this is the first join of a process that is not a seed, and so may be one of very many."""
+        return self._is_first_join and not self._contacts.is_seed
+
+    @property
+    def is_long(self) -> bool:
+        return bool(self._places)
+
+    @property
+    def turn(self) -> float:
+        """The time from which this process is a caller."""
+        if not self._rank:
+            return self._quiet_from if self.is_long else inf
+        stagger = log2((self._rank + 1) / 2) / 2 + self.is_client * self._draw * 2
+        return self._quiet_from + 2 * self.patience + stagger * self._timeout
+
+    def is_waiting(self, now: float) -> bool:
+        """Return whether this process leaves it to a caller to ask all seeds."""
+        return self.is_long and now < self.turn
+
+    def on_discovered(self, now: float) -> None:
+        """Rank this process among the seeds of the latest look-up."""
+        if not self._is_first_join or len(self._contacts.next_seeds) <= LONG_LIST:
+            self._places, self._rank = {}, 0
+            return
+        if not self.is_long:  # or all ranks would be overdue when a list first fills
+            self.postpone(now)
+            self._draw = self._context.rng.random()
+        order, self._rank = self._contacts.rank_seeds(by_address=self._is_electing)
+        self._places = {seed: place for place, seed in enumerate(order)}
+        if not self._rank and now >= self._quiet_from:
+            self._quiet_from = -inf  # it stays a caller when a witness moves silent seeds before it
+
+    def on_requested(self, request: JoinRequest, now: float) -> bool:
+        """Handle another joiner's request, and return whether it is the call of the seed to wait at."""
+        seed, interval = request.sender, ROUND * self._timeout
+        place = self._places.get(seed, inf)
+        if place >= self._rank or (request.abstains and self._context.member.votes):
+            return False
+        self.postpone(now + interval)
+        if request.waits or (now < self._called_at + interval and place > self._places[self._first]):
+            return False
+        self._caller, self._called_at = seed, now
+        return True
+
+    def postpone(self, until: float) -> None:
+        """Count the silence of the earlier seeds only from this time."""
+        self._quiet_from = max(self._quiet_from, until)
+
+    def order(self, peers: Sequence[Endpoint], now: float) -> list[Endpoint]:
+        """Return the peers in the order in which the next round asks them."""
+        if self.is_waiting(now):
+            return [*(peer for peer in peers if peer not in self._places), *self._order_long_list()]
+        if self.is_client and self._is_electing:  # the candidate counts the processes that ask it
+            return sorted(peers)
+        if self.is_client and len(peers) > 1:  # so that the seeds share the joiners
+            return _rotate(peers, self._context.rng.randrange(len(peers)))
+        return list(peers)
+
+    def _order_long_list(self) -> list[Endpoint]:
+        order, is_client = list(self._places), self.is_client
+        following = _rotate(order, int(self._draw * len(order)) if is_client else self._rank)
+        if self._last_heard == self._first or (is_client and self._last_heard is None):
+            return following
+        # no caller knows of a client, which therefore looks for the first running seed
+        return [self._first, *(order if is_client else following)]
+
+    @property
+    def _first(self) -> Endpoint:
+        """The seed to wait at."""
+        return self._caller if self._caller in self._places else next(iter(self._places))
+
+    # -- how long to wait
+
+    @property
+    def patience(self) -> float:
+        """The time for which a seed of a long list may be busy, because all the others start too."""
+        return max(self._timeout, wait_in_crowd(self._context.settings, 0.0, len(self._places)) / 2)
+
+    def wait_for_seed(self, seed: Endpoint, now: float, *, is_last: bool) -> float:
+        """Return the wait for the seed that is being asked. A round waits longer for its last."""
+        if self.is_waiting(now):
+            return min(self.patience if seed == self._first else self._timeout, self.turn - now)
+        wait = max(self._wait if self.is_client else FIRST_WAIT, float(is_last))
+        self._wait = min(BACKOFF_FACTOR * wait, MAX_SEED_WAIT)
+        return min(wait * self._timeout, inf if is_last else self._limit_wait(now))
+
+    def wait_after_answer(self, crowd: int, now: float, *, is_late: bool) -> float:
+        """Return the time to stay with a seed that is in no cluster. It tells a crowd when that changes."""
+        wait = wait_in_crowd(self._context.settings, 0.0, crowd)
+        if self.is_waiting(now):  # the next seed must hear from this process before its turn
+            return min(max(wait, self.patience / 2), self.patience, self.turn - now)
+        return max(wait, is_late * self._timeout) if self.is_client and not self.is_long else 0.0
+
+    def wait_under_load(self, now: float) -> float:
+        """Return the least time that a request gets. A seed may share this process's overloaded cores."""
+        wait = min(WAIT_PER_LAG * self._context.delays.lag(now), MAX_SEED_WAIT * self._timeout)
+        return wait if self._is_first_join else 0.0
+
+    def _limit_wait(self, now: float) -> float:
+        """Return the longest wait for one of many silent seeds. The first three may only be busy."""
+        seeds, self._silent_since = len(self._contacts.seeds), min(self._silent_since, now)
+        if seeds <= FEW_SEEDS or self.is_busy:
+            return inf
+        first_three = self._silent_since + (FIRST_WAIT + 1 + MAX_SEED_WAIT) * self._timeout - now
+        return max(first_three, self._timeout * max(SWEEP / seeds, SHORTEST_WAIT))
+
+    def on_answered(self, seed: Endpoint | None, crowd: int, *, is_late: bool) -> None:
+        """Record an answer to a request that was sent to ``seed``, if that is known."""
+        self._last_heard = seed or self._last_heard
+        self.is_busy |= bool(crowd) or is_late
+        self._wait = MAX_SEED_WAIT if crowd else FIRST_WAIT
+        self.reset_silence()
+
+    def on_unreachable(self, seed: Endpoint, now: float) -> bool:
+        """Return whether to ask the next seed at once. The first may be about to start, and then calls."""
+        self._wait = FIRST_WAIT
+        return not (self.is_waiting(now) and seed == self._first)
+
+    def reset_silence(self) -> None:
+        """Wait the full time for each seed again."""
+        self._silent_since = inf
+
+
+def _rotate(peers: Sequence[Endpoint], start: int) -> list[Endpoint]:
+    return [*peers[start:], *peers[:start]]
