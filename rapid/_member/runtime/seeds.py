@@ -164,10 +164,10 @@ def as_seeds(values: Iterable[str | Endpoint]) -> tuple[Endpoint, ...]:
 def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
     """Provide a fixed list of seeds. Passing the list as ``seeds=`` is equivalent.
 
-    **Seeds that do not answer.** A joiner first waits 5 s for an answer, so that it does not add to the load
-    of busy seeds. If it has more than five seeds, it then asks the others within 3 s, up to 20 a second. So
-    it finds a running seed among 60 within 9 s. These times scale with ``join_attempt_timeout``. Once a seed
-    has answered late or reported a mass join, the joiner waits up to 4 s for each seed instead.
+    **Seeds that do not answer.** A joiner first asks slowly, so that it does not add to the load of busy
+    seeds. It finds a running seed among 60 within 9 s, and among hundreds within 22 s. These times scale with
+    ``join_attempt_timeout``. Once a seed has answered late or reported a mass join, a joiner with a short
+    list waits up to 4 s for each seed.
 
     With ``bootstrap_expect``, a seed may omit its own address if the other seeds list it.
 

@@ -29,8 +29,8 @@ NEW_ENDPOINTS_LIMIT = 32
 KNOWN_ENDPOINTS_LIMIT = 128
 """How many streams may be opened at the same time to endpoints that were reached before."""
 SEEDS_LIMIT = 128
-"""How many streams may be opened at the same time to seeds that were never reached. A joiner asks up to 20
-seeds a second, and a dead one holds its place for 6 s."""
+"""How many streams may be opened at the same time to seeds that were never reached. A joiner may ask all its
+seeds at once, and a dead one holds its place for 6 s."""
 REMEMBERED_LIMIT = 4096
 """How many reached endpoints are remembered."""
 
