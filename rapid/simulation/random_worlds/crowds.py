@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from random import Random
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import Joiners, Message, Snapshot
 from rapid.protocol.node import Node
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.base import RECOVERY_TIMEOUT, RandomWorld
-from rapid.simulation.world import World
+from rapid.simulation.world import ANY, World
 
 
 class Crowds(RandomWorld):
     """A crowd joins through a few seeds, which are members already or start with it.
+
+    In a third of the worlds, each process lists the whole crowd as further seeds, and may elect the founder.
 
     Some joiners fail just when they report the joiners that they sponsor, or pass the view on. Later, some
     members crash, perhaps while a second crowd joins. All remaining processes must end up in one cluster.
@@ -29,16 +32,24 @@ class Crowds(RandomWorld):
             self.seed, rng.choice((Settings.lan(), Settings.local())), make_node=make_node, canary=canary
         )
         seeds = [f"m{number}:7400" for number in range(rng.choice((1, 1, 2, 3)))]
-        self.seeds = world.add_members(len(seeds), seeds=seeds)
+        listing = Random(f"{self.seed}/long list")
+        self.lists_all = listing.random() < 1 / 3
+        self.expected = listing.choice((1, 3)) if self.lists_all else 1
+        self.seeds = world.add_members(len(seeds), seeds=seeds, expected=self.expected)
         votes = rng.random() < 0.5
-        self.crowd = world.add_members(rng.randint(24, 40 if votes else 80), seeds=seeds, votes=votes)
+        size = rng.randint(24, 40 if votes else 80)
+        self.crowd = world.add_members(size, seeds=seeds, votes=votes, expected=self.expected if votes else 1)
+        self.listed = [*self.seeds, *self.crowd] if self.lists_all else self.seeds
+        world.set_seeds(ANY, self.listed)
         self.victims = rng.randint(0, 3)
         self.failed: list[Endpoint] = []
         self.moment = rng.choice((Joiners, Snapshot))
 
     def course(self) -> None:
         rng, world = self.rng, self.world
-        if early := self.seeds[: rng.choice((0, 1, len(self.seeds)))]:
+        if self.lists_all:
+            self.begin_fault(LONG_LIST)
+        if (early := self.seeds[: rng.choice((0, 1, len(self.seeds)))]) and self.expected == 1:
             world.start(early)
             world.expect_agreement(RECOVERY_TIMEOUT)
         world.watch(self._on_message)
@@ -52,7 +63,7 @@ class Crowds(RandomWorld):
         self.failed += crashed
         if rng.random() < 0.5:
             self.begin_fault(SECOND_CROWD)
-            self.crowd += (second := world.add_members(rng.randint(34, 40), seeds=self.seeds))
+            self.crowd += (second := world.add_members(rng.randint(34, 40), seeds=self.listed))
             world.start(second)
             world.run(rng.uniform(0.0, 0.5))
         world.crash(crashed, silent=rng.random() < 0.3)
@@ -78,6 +89,7 @@ class Crowds(RandomWorld):
                 world.violated("crowd", f"{member} was left out: {world.summary()}")
 
 
+LONG_LIST = "a crowd lists all its members as seeds"
 SECOND_CROWD = "a second crowd joins"
 CUT_OFF = "a sponsor is cut off"
 CRASH = "members of a crowd crash"
@@ -88,4 +100,4 @@ SPONSOR_FAULTS: dict[str, Callable[[World, Endpoint], None]] = {
     "a sponsor pauses": lambda world, member: world.pause(member, 3.0),
     "a sponsor gives up": World.leave,
 }
-CROWDS = (*SPONSOR_FAULTS, CRASH, SECOND_CROWD)
+CROWDS = (*SPONSOR_FAULTS, CRASH, SECOND_CROWD, LONG_LIST)

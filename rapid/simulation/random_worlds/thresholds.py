@@ -13,6 +13,7 @@ Above each size, the protocol behaves as follows:
 - 8 joiners: a sponsor in a crowd gets sponsors of its own.
 - 16 joiners: it admits them as a crowd, without alerts.
 - 16 voters: the quorum check probes a sample. A member asks only 16 as keepers, or about a replaced member.
+- 16 other seeds: only a caller asks them all, and the other joiners wait for it.
 - 20 remaining voters: a leave no longer checks that they are alive.
 - 20 voters: only 20 search for other clusters, and a member asks only 20 for a witness's clearance.
 - 21 voters (``full_mesh_limit``): it gossips along the overlay, first as a convergecast. Non-voters send
@@ -48,7 +49,7 @@ from rapid.protocol.epoch import (
     quorum_check,
     random_sync,
 )
-from rapid.protocol.join import replacement
+from rapid.protocol.join import join_attempt, pacing, replacement
 from rapid.protocol.lease import keeper, own_lease
 from rapid.protocol.recovery import search, witness
 
@@ -72,6 +73,7 @@ THRESHOLDS = (
     Threshold("SAMPLE", (random_sync, quorum_check), 6),
     Threshold("MOST_KEEPERS", (own_lease,), 3),
     Threshold("ASKING", (replacement,), 4),
+    Threshold("LONG_LIST", (pacing, join_attempt, bulk_join), 1),
     Threshold("FEW_STAYING", (departures,), 3),
     Threshold("SCOUTS", (search,), 5),
     Threshold("ASKED_FOR_CLEARANCE", (witness,), 3),
