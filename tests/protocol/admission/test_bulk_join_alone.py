@@ -371,3 +371,21 @@ def test_a_seed_that_becomes_a_member_handles_the_requests_that_have_waited():
     process.enter(Configuration.of(CLUSTER, 8, [process.context.member, FIRST], 10), now=2.0)
     assert process.replayed == [(request(number), f"asked {number}", 2.0) for number in range(MANY)]
     assert process.sent(JoinReply) == []
+
+
+# -- a joiner that came before the crowd
+
+
+def test_a_verified_joiner_is_absorbed_by_the_crowd_that_has_followed_it():
+    process = Process(FIRST, crowd=MANY)
+    assert process.bulk.absorb(joiner(99), 1.1)
+    process.run(2.0)
+    assert process.sent(Joiners) == reports(99)
+
+
+@pytest.mark.parametrize(("crowd", "member"), [(CROWD, joiner(99)), (MANY, OLD)], ids=["few", "older"])
+def test_no_joiner_is_absorbed_without_a_crowd_or_from_an_older_release(crowd, member):
+    process = Process(FIRST, crowd=crowd)
+    assert not process.bulk.absorb(member, 1.1)
+    process.run(2.0)
+    assert process.sent(Joiners) == []

@@ -11,7 +11,7 @@ from rapid.protocol.events import VotersDropped
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.protocol.outputs import Notify, Send
 from rapid.protocol.recovery.embargo import tolerated_delay
-from rapid.protocol.recovery.witness import ASKED_FOR_CLEARANCE
+from rapid.protocol.recovery.witness import ASKED_FOR_CLEARANCE, ROUNDS_PER_TURN
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
@@ -497,3 +497,47 @@ def test_answers_lag_when_they_list_a_new_member_late(cluster_id, answers, omiss
     assert me.witness.lag == 0
     me.lists(A, B, times=2)
     assert (me.witness.lag, me.context.stats["witness_lags"]) == (lag, bool(lag))
+
+
+# many replicas
+
+
+MANY = [at(n) for n in range(1, 48)]
+
+
+def list_behind(me, first):
+    """Give an answer of the platform that lists ``first`` before this member, and return whom it asks."""
+    me.now, me.asked = me.now + 1, {}
+    me.witness.on_list([*first, ME, *(one for one in MANY if one not in first)], me.now, me.now)
+    me.read()
+    return set(me.asked)
+
+
+def test_the_first_of_many_members_takes_the_census():
+    assert Replica(48).lists(*MANY, times=INFORMED) == {*MANY}
+
+
+@pytest.mark.parametrize("rank", [1, 3])
+def test_a_later_member_asks_a_few_and_takes_the_census_only_in_its_turn(rank):
+    me = Replica(48)
+    rounds = [list_behind(me, MANY[:rank]) for _ in range(INFORMED + 5 * ROUNDS_PER_TURN)]
+    whole = [number for number, asked in enumerate(rounds) if asked == {*MANY}]
+    assert len(whole) == ROUNDS_PER_TURN
+    assert whole[0] == INFORMED - 2 + rank * ROUNDS_PER_TURN
+    assert all(A in asked and len(asked) <= LAN.k + 1 for asked in rounds if asked != {*MANY})
+
+
+def test_the_first_of_many_members_vouches_for_a_later_one():
+    me = Replica(48)
+    list_behind(me, [A])
+    me.hears(A, size=48, cleared=True)
+    assert me.is_cleared
+
+
+@pytest.mark.parametrize(("has_claim", "is_cleared"), [(False, True), (None, False), (True, False)])
+def test_a_census_ignores_another_name_only_at_a_replica_that_was_never_in_a_cluster(has_claim, is_cleared):
+    me = Replica(2)
+    me.lists(A, C, times=INFORMED)
+    me.hears(A)
+    me.hears(C, None, size=0, cluster_name="other", has_claim=has_claim)
+    assert me.is_cleared == is_cleared
