@@ -287,6 +287,7 @@ def _pack_join_reply(message: JoinReply) -> pb.JoinReply:
         hold=values.embargo(message.embargo),
         remembers=message.remembers,
         crowd=message.crowd,
+        assents=message.assents,
     )
 
 
@@ -310,6 +311,7 @@ def _unpack_join_reply(raw: pb.JoinReply, sender: Endpoint) -> JoinReply:
         embargo=values.read_embargo(raw),
         remembers=raw.remembers,
         crowd=raw.crowd,
+        assents=raw.assents,
     )
 
 

@@ -158,6 +158,7 @@ class JoinReply:
     the observers of the earlier process at the address (``ADDRESS_IN_USE``). ``recent`` and ``embargo`` are
     as in a :class:`Probe`. ``remembers``: the sender is a voter whose state file names a cluster, so the
     joiner must not found another one. ``crowd`` is the number of joiners at the sender, if they are many.
+    ``assents``: a vote that counts for the majority of the seeds, but not for ``bootstrap_expect``.
     """
 
     sender: Endpoint
@@ -174,6 +175,7 @@ class JoinReply:
     embargo: EmbargoNotice | None = None
     remembers: bool = False
     crowd: int = 0
+    assents: bool = False
 
 
 @dataclass(slots=True)

@@ -211,6 +211,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             embargo=embargoes,
             remembers=st.booleans(),
             crowd=numbers,
+            assents=st.booleans(),
         ),
         ObserveRequest: whole(
             ObserveRequest,

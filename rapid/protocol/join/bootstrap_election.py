@@ -34,7 +34,8 @@ class BootstrapElection:
         self._seen_seeds: dict[Endpoint, float] = {}
         """The seen seeds, and when each was first seen or has last asked this process."""
         self._abstaining: set[Endpoint] = set()
-        self._grants: dict[Endpoint, float] = {}
+        self._grants: dict[Endpoint, tuple[float, bool]] = {}
+        """When each vote was asked for, and whether it counts for ``expected``."""
         self._candidate: Endpoint | None = None
         self._until = -inf
 
@@ -63,10 +64,13 @@ class BootstrapElection:
     def seen(self) -> list[Endpoint]:
         return list(self._seen)
 
-    def is_candidate(self, now: float) -> bool:
-        """Expire old sightings, and return whether this process should ask for votes."""
+    def is_candidate(self, now: float, patience: float = 0.0) -> bool:
+        """Expire old sightings, and return whether this process should ask for votes.
+
+        Sightings last longer by the ``patience`` with which the last round has waited for a silent seed.
+        """
         for process, at in list(self._seen.items()):
-            if at + self._grant_lifetime < now:
+            if at + self._grant_lifetime + patience < now:
                 del self._seen[process]
                 self._seen_seeds.pop(process, None)
                 self._abstaining.discard(process)
@@ -87,17 +91,27 @@ class BootstrapElection:
         self._grants.clear()
         return True
 
-    def on_granted(self, process: Endpoint, asked_at: float, now: float, *, wins_ties: bool = False) -> bool:
+    def on_granted(
+        self,
+        process: Endpoint,
+        asked_at: float,
+        now: float,
+        *,
+        wins_ties: bool = False,
+        is_expected: bool = True,
+    ) -> bool:
         """Count a vote that was asked for at ``asked_at``; return whether this process is elected.
 
         Only a voting seed can be elected. With ``wins_ties``, exactly half of the seeds suffice.
         """
         if not self.is_seed or self._has_granted(now):
             return False
-        self._grants[process] = asked_at
-        lasting = [voter for voter, at in self._grants.items() if now < at + self._grant_lifetime]
+        self._grants[process] = asked_at, is_expected
+        lasting = {
+            voter: counts for voter, (at, counts) in self._grants.items() if now < at + self._grant_lifetime
+        }
         seeds = 1 + sum(voter in self._seen_seeds for voter in lasting)
-        return len(lasting) + 1 >= self.expected and 2 * seeds + wins_ties > self.seeds
+        return sum(lasting.values()) + 1 >= self.expected and 2 * seeds + wins_ties > self.seeds
 
     def _has_granted(self, now: float) -> bool:
         return now < self._until

@@ -11,6 +11,7 @@ from rapid.protocol.founding_rules import ProcessFacts, Rule, decide
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import Contacts
 from rapid.protocol.join.obstacles import explain_no_founder
+from rapid.protocol.join.pacing import LONG_LIST
 from rapid.protocol.join.phases import Asked
 from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus
@@ -75,8 +76,12 @@ class Founding:
 
     @property
     def peers(self) -> list[Endpoint]:
-        """The other processes that take part in the election."""
-        return self._election.seen
+        """The other processes that take part in the election; few of a crowd, if the seeds are enough."""
+        contacts, expected, seen = self.contacts, self._election.expected, self._election.seen
+        seeds = max(contacts.seed_count // 2, len(contacts.answers.select(Answer.OUTSIDE))) + 1
+        return (
+            seen[:seeds] if len(contacts.next_seeds) <= LONG_LIST < len(seen) and expected <= seeds else seen
+        )
 
     def explain(self, now: float) -> str:
         """Return why no process founds a cluster, with a remedy; empty if that is not the problem."""
@@ -84,11 +89,10 @@ class Founding:
             return ""
         return explain_no_founder(self.decide(now), self.contacts, self._election)
 
-    def is_candidate(self, now: float) -> bool:
+    def is_candidate(self, now: float, patience: float = 0.0) -> bool:
         """Return whether this process asks for votes."""
-        return (
-            self.is_electing and self._update_election(now) is Rule.VOTE and self._election.is_candidate(now)
-        )
+        may_stand = self.is_electing and self._update_election(now) is Rule.VOTE
+        return may_stand and self._election.is_candidate(now, patience)
 
     def create_request(self, node_id: NodeId, attempt: int, *, to_seed: bool) -> JoinRequest:
         """Create a join request, which says whether this process can be the founder."""
@@ -124,11 +128,17 @@ class Founding:
             election.on_seen(reply.sender, is_seed, now, will_ask=will_ask)
         if (
             asked is not None
-            and reply.status is JoinStatus.GRANTED
+            and (reply.status is JoinStatus.GRANTED or reply.assents)
             and self._update_election(now) is Rule.VOTE
         ):
             election.seeds, timeout = contacts.seed_count, self._context.settings.join_attempt_timeout
-            if election.on_granted(reply.sender, asked.until - timeout, now, wins_ties=contacts.wins_ties):
+            if election.on_granted(
+                reply.sender,
+                asked.until - timeout,
+                now,
+                wins_ties=contacts.wins_ties,
+                is_expected=not reply.assents,
+            ):
                 self._elected_until = now + timeout
 
     def count_needed_seeds(self) -> int:

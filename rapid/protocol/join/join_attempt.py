@@ -14,7 +14,7 @@ from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, Contacts, TrustedC
 from rapid.protocol.join.founding import Founding
 from rapid.protocol.join.join_round import JoinRound
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
-from rapid.protocol.join.pacing import LONG_LIST, Pacing
+from rapid.protocol.join.pacing import Pacing
 from rapid.protocol.join.phases import Asked, Asking, Fetching, Observed, Phase, Target, Waiting, Withdrawing
 from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.join.timeouts import wait_in_crowd
@@ -437,7 +437,8 @@ class JoinAttempt:
         pacing, asking = self._pacing, self._asking
         self.founding.count(reply, asked, now, will_ask=not pacing.is_long)
         may_found = self._founds and (self._has_asked_all or not pacing.is_long)
-        if may_found and reply.status is JoinStatus.GRANTED and self.founding.decide(now) is Rule.ELECT:
+        is_vote = reply.status is JoinStatus.GRANTED or reply.assents
+        if may_found and is_vote and self.founding.decide(now) is Rule.ELECT:
             return self._end(FoundCluster(Rule.ELECT))
         if asked is not None and pacing.is_waiting(now):
             asking.round.cut_short()
@@ -515,7 +516,7 @@ class JoinAttempt:
         """Ask the next peer. A caller asks the whole round, and so does a candidate, since votes expire."""
         asking, pacing, contacts = self._asking, self._pacing, self._contacts
         waits = pacing.is_waiting(now)
-        is_candidate = self.founding.is_candidate(now) and not waits
+        is_candidate = self.founding.is_candidate(now, pacing.is_long * pacing.patience) and not waits
         is_calling = now >= pacing.turn and asking.attempt > 0  # in a running cluster, one request is enough
         if is_calling and not self._has_asked_all:
             asking.reset_backoff()
@@ -555,10 +556,7 @@ class JoinAttempt:
 
     def _next_round(self, now: float) -> JoinRound:
         peers = self._pacing.order(self._contacts.begin_round(), now)
-        voters = self.founding.peers
-        if len(voters) > LONG_LIST and not self._pacing.is_long:
-            del voters[2 * self._context.options.bootstrap_expect :]  # or each seed would ask the whole crowd
-        return JoinRound(self.member.endpoint, (*peers, *voters))
+        return JoinRound(self.member.endpoint, (*peers, *self.founding.peers))
 
     def _ask_first(self, peer: Endpoint, now: float) -> None:
         """Stop waiting at a seed and ask this peer, unless an admission is pending."""

@@ -69,11 +69,12 @@ def turn_away(
     members: Sequence[Endpoint] = (),
     ended: ClusterId | None = None,
     crowd: int = 0,
+    assents: bool = False,
 ) -> None:
     """Tell a joiner that this process cannot admit it. It may name ``members`` that can."""
     context = parts.context
     reply = JoinReply(context.me, status, ended, 0, tuple(members), detail, context.node_id, request.attempt)
-    reply.remembers, reply.crowd = context.remembers, crowd
+    reply.remembers, reply.crowd, reply.assents = context.remembers, crowd, assents
     context.outbox.answer(token, request.sender, reply)
 
 

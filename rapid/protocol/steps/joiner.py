@@ -45,7 +45,12 @@ def on_join_request(parts: Parts, state: Joining, request: JoinRequest, token: T
     if status is JoinStatus.GRANTED or not bulk.keep_waiting(request, token, state.attempt):
         hesitates, ended = state.attempt.describe_clusters(request, now)
         detail = HESITATES if hesitates else common.NO_CLUSTER
-        common.turn_away(parts, request, token, detail, status=status, ended=ended, crowd=bulk.size)
+        # workers must not make up for the expected processes, which may be in a cluster behind a partition
+        assents = status is JoinStatus.GRANTED and not state.attempt.founding.is_electing
+        status = JoinStatus.NOT_A_MEMBER if assents else status
+        common.turn_away(
+            parts, request, token, detail, status=status, ended=ended, crowd=bulk.size, assents=assents
+        )
 
 
 def on_ack(parts: Parts, state: Joiner, ack: ProbeAck, token: Token, now: float) -> None:
