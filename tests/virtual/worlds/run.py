@@ -64,7 +64,8 @@ def run_seed(seed, *, with_timeline=False, only=None, members=None):
     began, plan = time.process_time(), draw_plan(Random(f"plan {seed}"))
     if members is not None:
         shards = replace(plan.works[0], shards=members)
-        plan = replace(plan, members=members, works=(shards, *plan.works[1:]))
+        seeds = members if seed // 200 % 2 else plan.seeds  # a long list has its own rules
+        plan = replace(plan, members=members, seeds=seeds, works=(shards, *plan.works[1:]))
     network = VirtualNetwork(
         rapid.Settings.lan(lease=plan.lease), seed=seed, eager=plan.eager, time_limit=600, shrink=False
     )
