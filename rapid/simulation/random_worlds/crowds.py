@@ -32,11 +32,11 @@ class Crowds(RandomWorld):
             self.seed, rng.choice((Settings.lan(), Settings.local())), make_node=make_node, canary=canary
         )
         seeds = [f"m{number}:7400" for number in range(rng.choice((1, 1, 2, 3)))]
+        votes = rng.random() < 0.5
         listing = Random(f"{self.seed}/long list")
         self.lists_all = listing.random() < 1 / 3
-        self.expected = listing.choice((1, 3)) if self.lists_all else 1
+        self.expected = listing.choice((1, 3 if votes else len(seeds))) if self.lists_all else 1
         self.seeds = world.add_members(len(seeds), seeds=seeds, expected=self.expected)
-        votes = rng.random() < 0.5
         size = rng.randint(24, 40 if votes else 80)
         self.crowd = world.add_members(size, seeds=seeds, votes=votes, expected=self.expected if votes else 1)
         self.listed = [*self.seeds, *self.crowd] if self.lists_all else self.seeds
