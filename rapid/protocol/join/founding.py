@@ -99,7 +99,9 @@ class Founding:
         me, settings = self._context.me, self._context.settings
         request = JoinRequest(me, node_id, PROTOCOL_VERSION, settings.k, settings.h, settings.l)
         request.attempt, request.to_seed = attempt, to_seed
-        request.abstains = not self._election.is_seed if self.is_electing else not self._is_eligible
+        # a seed that can send but not receive would keep all higher ones waiting
+        may_be_elected = self._election.is_seed and not self.contacts.answers.are_all_silent
+        request.abstains = not (may_be_elected if self.is_electing else self._is_eligible)
         return request
 
     def vote(self, request: JoinRequest, now: float) -> JoinStatus:

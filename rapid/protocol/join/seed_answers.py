@@ -66,6 +66,10 @@ class SeedAnswers:
         return [seed for seed, answer in self._answers.items() if answer in answers]
 
     @property
+    def are_all_silent(self) -> bool:
+        return all(answer is Answer.SILENT for answer in self._answers.values())
+
+    @property
     def rule_out_members(self) -> bool:
         """Whether the last request to each seed has shown that no member of a living cluster is there."""
         return not (self._awaited or self.select(None, Answer.SILENT, Answer.HESITANT, Answer.MEMBER))

@@ -76,13 +76,20 @@ def cannot_send(start):
     start.world.start(start.first)
 
 
+def cannot_receive(start):
+    start.world.black_hole(ANY, start.first, both=False)
+    start.world.start(start.first)
+
+
 def cannot_connect(start):
     start.world.link(start.first, ANY, Link(connects=False))
     start.world.start(start.first)
 
 
 @pytest.mark.parametrize("size", [SHORT, LONG])
-@pytest.mark.parametrize("fault", [is_silent, refuses, hangs_after_answering, cannot_send, cannot_connect])
+@pytest.mark.parametrize(
+    "fault", [is_silent, refuses, hangs_after_answering, cannot_send, cannot_receive, cannot_connect]
+)
 def test_the_others_elect_a_founder_while_the_first_seed_is_faulty(fault, size):
     start = Start(size, 3)
     fault(start)
