@@ -24,7 +24,8 @@ class BootstrapElection:
     process is one of them.
     """
 
-    def __init__(self, me: Endpoint, expected: int, settings: Settings) -> None:
+    def __init__(self, me: Endpoint, expected: int, settings: Settings, *, is_survivor: bool = False) -> None:
+        self._is_survivor = is_survivor
         self.seeds = 0
         self.is_seed = False
         self.expected = expected
@@ -47,7 +48,9 @@ class BootstrapElection:
         if len(self._seen) >= SEEN_LIMIT and process not in self._seen:
             return  # anyone can send requests, so the table is bounded
         self._seen[process] = now
-        if seed:
+        if seed and self._is_survivor:  # a lower survivor may found a cluster without asking anybody
+            self._seen_seeds[process] = now
+        elif seed:
             self._seen_seeds.setdefault(process, now if will_ask else -inf)
 
     def on_requested(self, request: JoinRequest, seed: bool, now: float) -> None:

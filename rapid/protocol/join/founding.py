@@ -100,7 +100,8 @@ class Founding:
         request = JoinRequest(me, node_id, PROTOCOL_VERSION, settings.k, settings.h, settings.l)
         request.attempt, request.to_seed = attempt, to_seed
         # a seed that can send but not receive would keep all higher ones waiting
-        may_be_elected = self._election.is_seed and not self.contacts.answers.are_all_silent
+        is_deaf = not self._is_survivor and self.contacts.answers.are_all_silent
+        may_be_elected = self._election.is_seed and not is_deaf
         request.abstains = not (may_be_elected if self.is_electing else self._is_eligible)
         return request
 

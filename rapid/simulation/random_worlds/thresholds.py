@@ -49,7 +49,7 @@ from rapid.protocol.epoch import (
     quorum_check,
     random_sync,
 )
-from rapid.protocol.join import join_attempt, pacing, replacement
+from rapid.protocol.join import founding, pacing, replacement
 from rapid.protocol.lease import keeper, own_lease
 from rapid.protocol.recovery import search, witness
 
@@ -73,7 +73,7 @@ THRESHOLDS = (
     Threshold("SAMPLE", (random_sync, quorum_check), 6),
     Threshold("MOST_KEEPERS", (own_lease,), 3),
     Threshold("ASKING", (replacement,), 4),
-    Threshold("LONG_LIST", (pacing, join_attempt, bulk_join), 1),
+    Threshold("LONG_LIST", (pacing, founding, bulk_join), 1),
     Threshold("FEW_STAYING", (departures,), 3),
     Threshold("SCOUTS", (search,), 5),
     Threshold("ASKED_FOR_CLEARANCE", (witness,), 3),
