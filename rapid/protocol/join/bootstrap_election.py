@@ -24,8 +24,7 @@ class BootstrapElection:
     process is one of them.
     """
 
-    def __init__(self, me: Endpoint, expected: int, settings: Settings, *, is_survivor: bool = False) -> None:
-        self._is_survivor = is_survivor
+    def __init__(self, me: Endpoint, expected: int, settings: Settings) -> None:
         self.seeds = 0
         self.is_seed = False
         self.expected = expected
@@ -48,20 +47,22 @@ class BootstrapElection:
         if len(self._seen) >= SEEN_LIMIT and process not in self._seen:
             return  # anyone can send requests, so the table is bounded
         self._seen[process] = now
-        if seed and self._is_survivor:  # a lower survivor may found a cluster without asking anybody
-            self._seen_seeds[process] = now
-        elif seed:
+        if seed:
             self._seen_seeds.setdefault(process, now if will_ask else -inf)
 
     def on_requested(self, request: JoinRequest, seed: bool, now: float) -> None:
         """Record a process that asks for a cluster, and whether it may become a candidate."""
         self.on_seen(request.sender, seed, now)
-        if request.sender in self._seen_seeds:
-            self._seen_seeds[request.sender] = now
+        self.defer_to(request.sender, now)
         if request.abstains and request.sender in self._seen:
             self._abstaining.add(request.sender)
         else:
             self._abstaining.discard(request.sender)
+
+    def defer_to(self, process: Endpoint, now: float) -> None:
+        """Record that a seed may be about to found a cluster, so that a higher one is no candidate."""
+        if process in self._seen_seeds:
+            self._seen_seeds[process] = now
 
     @property
     def seen(self) -> list[Endpoint]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from math import inf
 
-from rapid.overlay.member import Endpoint, NodeId
+from rapid.overlay.member import LEVEL_GATHERING, Endpoint, NodeId
 from rapid.protocol.context import Context
 from rapid.protocol.founding_rules import ProcessFacts, Rule, decide
 from rapid.protocol.join.bootstrap_election import BootstrapElection
@@ -129,6 +129,10 @@ class Founding:
         if self.is_electing:
             is_seed = asked is not None and asked.seed in contacts.next_seeds
             election.on_seen(reply.sender, is_seed, now, will_ask=will_ask)
+            if reply.node_id is not None and reply.node_id.level < LEVEL_GATHERING:
+                election.defer_to(
+                    reply.sender, now
+                )  # its release lacks the wait that makes two founders safe
         if (
             asked is not None
             and (reply.status is JoinStatus.GRANTED or reply.assents)

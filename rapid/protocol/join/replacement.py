@@ -37,9 +37,7 @@ class Replacement:
         self._context = context
         self._older = BoundedDict[Endpoint, None](OLDER_LIMIT)
         """The voters whose last known process ran a release that founds a cluster without waiting."""
-        self._election = BootstrapElection(
-            context.me, context.options.bootstrap_expect, context.settings, is_survivor=True
-        )
+        self._election = BootstrapElection(context.me, context.options.bootstrap_expect, context.settings)
         self._founding: Founding | None = None
         self._is_asked = self._asks_for_votes = False
         self._pending: dict[int, Asked] = {}

@@ -189,6 +189,10 @@ def test_a_process_is_not_a_candidate_while_a_lower_seed_asks_it() -> None:
         joiner.run(1.0)
     assert not any(request.candidate for request in joiner.join_requests)
     joiner.run(2 * PATIENCE)
+    assert not joiner.join_requests[-1].candidate, "an old release may found a cluster without asking"
+    answer = joiner.seeds[at(0)]
+    joiner.seeds[at(0)] = lambda request: replace(answer(request), node_id=NodeId.draw(Random(0)))
+    joiner.run(2 * PATIENCE)
     assert joiner.join_requests[-1].candidate, "the lower one still answers, but no longer asks"
 
 
