@@ -121,7 +121,7 @@ class BulkJoin:
             return False
         if sponsor.enlist(joiner, token, now):
             self._expect(joiner.endpoint, now)
-            if self._epoch is not None and self._epoch.configuration.level >= LEVEL_ANNOUNCED_CROWDS:
+            if self._epoch is None or self._epoch.configuration.level >= LEVEL_ANNOUNCED_CROWDS:
                 sponsor.unannounced.append(Member(joiner.endpoint, joiner.node_id))
         self._flush_and_schedule(now)
         return True
@@ -165,6 +165,9 @@ class BulkJoin:
         elif message.verified and (entry := sponsor.cohort.at(sender)) is not None:
             sponsor.on_report(joiners, message.checked, entry, now)
             self._postpone_repair(now)
+        elif self._epoch is not None and not message.verified and sender in context.seeds:
+            for joiner in joiners:  # that seed may be joining itself, and must not be admitted before them
+                self._intake.expect(joiner.endpoint, now)
         elif self._epoch is None or sender not in self._epoch.configuration:
             context.stats["late_joiners"] += 1
         elif message.verified:

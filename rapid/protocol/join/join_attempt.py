@@ -445,7 +445,7 @@ class JoinAttempt:
         elif asked is not None and pacing.is_long:
             asking.extend(now + pacing.patience)  # a seed that is in a cluster is the busiest
         asking.round.add(reply.observers)
-        wait = pacing.wait_after_answer(reply.crowd, now, is_late=asked is None)
+        wait = pacing.wait_after_answer(reply.sender, reply.crowd, now, is_late=asked is None)
         if wait and self._phase_at(now) is asking:
             self._relay = reply.sender
             self._enter(Waiting(now + wait), now)
@@ -498,7 +498,7 @@ class JoinAttempt:
         """Ask the next peer, wait for the last answers, or end the round."""
         asking = self._asking
         asking.extend(until := asking.asked_at + self._pacing.wait_under_load(now))
-        if self._pacing.is_client and now < until:
+        if self._pacing.is_client and asking.pending and now < until:
             self._schedule(until, now)
             return None
         for seed in asking.expire(now):

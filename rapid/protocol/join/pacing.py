@@ -149,11 +149,13 @@ class Pacing:
         self._wait = min(BACKOFF_FACTOR * wait, MAX_SEED_WAIT)
         return min(wait * self._timeout, inf if is_last else self._limit_wait(now))
 
-    def wait_after_answer(self, crowd: int, now: float, *, is_late: bool) -> float:
+    def wait_after_answer(self, seed: Endpoint, crowd: int, now: float, *, is_late: bool) -> float:
         """Return the time to stay with a seed that is in no cluster. It tells a crowd when that changes."""
         wait = wait_in_crowd(self._context.settings, 0.0, crowd)
         if self.is_waiting(now):  # the next seed must hear from this process before its turn
             return min(max(wait, self.patience / 2), self.patience, self.turn - now)
+        if self._is_electing and seed != min(self._contacts.next_seeds, default=seed):
+            wait = 0.0  # the crowd gathers at the likely founder, or it would enter in several views
         return max(wait, is_late * self._timeout) if self.is_client and not self.is_long else 0.0
 
     def wait_under_load(self, now: float) -> float:

@@ -60,9 +60,10 @@ def crowded():
     return node
 
 
-def verify_ward(node):
+def verify_ward(node, *, also_sent=()):
     """Let the joiner answer its probe, and return the node's messages after that."""
-    [probe] = run(node, 0.06)
+    probe, *others = run(node, 0.06)
+    assert others == [*also_sent]
     assert (probe.to, type(probe.message)) == (WARD.endpoint, Probe)
     node.receive(ProbeAck(WARD.endpoint, WARD.node_id, probe.message.sequence, None, 0, 0), 0.06)
     return run(node, 0.1)
@@ -86,7 +87,8 @@ def test_a_joiner_verifies_an_assigned_ward_and_passes_the_first_view_on():
 def test_a_seed_verifies_the_joiners_of_its_crowd_for_the_cluster_that_it_has_asked():
     node = crowded()
     node.receive(ASKED, 0.0, "entry")
-    assert verify_ward(node) == REPORT
+    announcement = Send(FOUNDER.endpoint, Joiners(ME, CLUSTER, 1, (WARD,), False, False))
+    assert verify_ward(node, also_sent=[announcement]) == REPORT
 
 
 @pytest.mark.parametrize("change", [{"relay": False}, {"sender": FOUNDER.endpoint}])
