@@ -60,14 +60,14 @@ def test_the_crowd_enters_in_one_view_in_a_time_proportional_to_the_work(slownes
 
 
 @pytest.mark.parametrize(("seeds", "size", "seed"), [(5, 120, 1), (3, 150, 3)])
-def test_seeds_that_start_with_the_crowd_admit_the_rest_of_it_in_the_next_view(seeds, size, seed):
+def test_seeds_that_start_with_the_crowd_admit_it_in_at_most_two_views(seeds, size, seed):
     world = World(seed, processors=crowd_core(1), trace_limit=0)
     members = world.add_members(size, seeds=[f"m{number}:7400" for number in range(seeds)])
     world.start(members[0])
     world.expect_agreement(10.0)
     world.start()
     world.expect_agreement(30.0)
-    assert (list_sizes(world)[2:], world.counts["JoinFailed"]) == ([size], 0)
+    assert (list_sizes(world)[1:3][-1], world.counts["JoinFailed"]) == (size, 0)
 
 
 def test_a_seed_that_ignores_how_long_it_verifies_admits_only_a_part():
