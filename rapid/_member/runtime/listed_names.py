@@ -24,13 +24,18 @@ class ListedNames:
         self._timeout, self._getaddrinfo = timeout, look_up
         self._running: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
         self._failing: set[Endpoint] = set()
+        self._nameless: dict[tuple[Endpoint, ...], list[Endpoint]] = {}
+        """The result for this member's address and the last list, if they have no name to look up."""
 
     async def expand(self, entries: Iterable[Endpoint], me: Endpoint) -> list[Endpoint]:
         """Return the listed addresses in an order that all replicas share, or none if the look-up has failed.
 
         ``me`` replaces each spelling of this member's address.
         """
-        own, listed = normalize_address(me), sorted(set(map(normalize_address, entries)))
+        key = (me, *entries)
+        if (known := self._nameless.get(key)) is not None:
+            return known.copy()
+        own, listed = normalize_address(me), sorted(set(map(normalize_address, key[1:])))
         names = [one for one in dict.fromkeys((*listed, own)) if not is_address(one.host)]
         resolved = await self._resolve(names)
         mine = {own, *resolved.get(own, ())}
@@ -41,6 +46,7 @@ class ListedNames:
             addresses = resolved.get(entry, []) if entry in names else [entry]
             found += [entry] if keeps_names and addresses else sorted(addresses)
         found = list(dict.fromkeys(me if one in mine else one for one in found))
+        self._nameless = {} if names else {key: found}
         failed = [name for name in names if name not in resolved]
         # /etc/hosts knows a member's own name even while its host is cut off
         knows_only_itself = len(resolved) == 1 and not mine.isdisjoint(*resolved.values())

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from ipaddress import ip_address
 from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -158,7 +158,9 @@ def as_seeds(values: Iterable[str | Endpoint]) -> tuple[Endpoint, ...]:
         raise EndpointError(
             f"invalid seeds {values!r}: expected a list of HOST:PORT, or an async function that returns one"
         )
-    return tuple(map(_parse_seed, values))
+    values = tuple(values)
+    is_hashable = set(map(type, values)) <= {str, Endpoint}
+    return _parse_seeds(values) if is_hashable else tuple(map(_parse_seed, values))
 
 
 def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
@@ -395,6 +397,11 @@ async def resolve(seed: Endpoint, look_up: LookUp | None = None) -> list[Endpoin
     answers = await (look_up or resolver.getaddrinfo)(seed.host, seed.port)
     hosts = {str(address[0]) for *_, address in answers}
     return [Endpoint(host, seed.port) for host in sorted(hosts, key=_by_address)]
+
+
+@lru_cache(4)  # a witness returns the same long list every second
+def _parse_seeds(values: tuple[str | Endpoint, ...]) -> tuple[Endpoint, ...]:
+    return tuple(map(_parse_seed, values))
 
 
 def _parse_seed(value: str | Endpoint) -> Endpoint:
