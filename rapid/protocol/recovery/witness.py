@@ -32,8 +32,9 @@ from rapid.protocol.recovery.siblings import NUMBER_BITS, Siblings, SiblingSearc
 
 ASKED_FOR_CLEARANCE = 20
 """The most peers that a process asks whether they are cleared. With more, few members take the census."""
-ROUNDS_PER_TURN = 3
-"""For so many rounds, one further member takes the census while the first has not cleared the others."""
+SHORTEST_TURN, PEERS_PER_ROUND = 3, 8
+"""While the first member has not cleared the others, they take the census in turn. That opens a connection to
+each peer, so a turn lasts a round for each ``PEERS_PER_ROUND``."""
 NAMED = 5
 """The most silent addresses that ``obstacle`` names."""
 SILENCE = 2
@@ -85,6 +86,8 @@ class Witness:
         self._had_claim = False
         self._vouched: dict[ClusterId, float] = {}
         """The clusters in which a cleared member has answered, with the time of the question."""
+        self._voucher = context.me
+        """The member of this cluster that has last answered any probe as cleared; at first, this one."""
         self._asked_at = -inf
         self._blocked_rounds = 0
         """For how many look-ups in a row this member has been ready for a census, and not cleared."""
@@ -205,7 +208,8 @@ class Witness:
             self._refused_at.clear()  # a process may have started there, and a dropped member cleared it
         if len(listing.recent) > ASKED_FOR_CLEARANCE + 1:  # most join before all members need to probe them
             self._accounted_at |= {one: now for one in listing.recent if one not in before}
-        self._blocked_rounds = self._blocked_rounds + 1 if listing.is_informed and not self._is_cleared else 0
+        is_blocked = listing.is_informed and context.configuration is not None and not self._is_cleared
+        self._blocked_rounds = self._blocked_rounds + 1 if is_blocked else 0
         if details.search is not None:
             self.siblings.on_search(details.search, now)
         self._crashed = details.crashed
@@ -222,6 +226,8 @@ class Witness:
     def on_ack(self, ack: ProbeAck, now: float) -> None:
         """Handle an answer to a probe, after the cluster of its sender was ranked."""
         self._closed_since.pop(ack.sender, None)
+        if ack.cleared and ack.sender in (self._context.configuration or ()):
+            self._voucher = ack.sender
         if (address := self._questions.pop(ack.sequence, None)) is None:
             return
         self._answers[address], self._accounted_at[address] = ack, now
@@ -312,18 +318,15 @@ class Witness:
             for one in listing.addresses
             if one == context.me or (one not in self._closed_since and (view is None or one in view))
         ]
-        if view is not None and listing.is_informed:
-            if context.me in (order[0], order[self._blocked_rounds // ROUNDS_PER_TURN % len(order)]):
-                return others
-            asked = [order[0], *view.subjects(context.me), *self._find_outsiders(now)]
-        elif order[0] == context.me:
+        turn = self._blocked_rounds // max(SHORTEST_TURN, len(others) // PEERS_PER_ROUND)
+        if view is not None and listing.is_informed and context.me in (order[0], order[turn % len(order)]):
+            return others
+        if order[0] == context.me:
             asked = [*closed, *context.rng.sample(others, ASKED_FOR_CLEARANCE)]
-        else:  # in a new cluster nobody can vouch yet, and the connections to the subjects are spread out
-            asked = [
-                *closed,
-                order[0],
-                *(() if view is None or context.embargo.recent else view.subjects(context.me)),
-            ]
+        elif view is None:  # a late replica will be called, and need not look for the first running one
+            asked = [*closed, order[0]] if context.me in order[:ASKED_FOR_CLEARANCE] else closed
+        else:  # probes of all subjects would open the connections that a slow start spreads out
+            asked = [order[0], self._voucher]
         return [one for one in dict.fromkeys(asked) if one != context.me]
 
     def _find_outsiders(self, now: float) -> list[Endpoint]:

@@ -11,7 +11,7 @@ from rapid.protocol.events import VotersDropped
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.protocol.outputs import Notify, Send
 from rapid.protocol.recovery.embargo import tolerated_delay
-from rapid.protocol.recovery.witness import ASKED_FOR_CLEARANCE, ROUNDS_PER_TURN
+from rapid.protocol.recovery.witness import ASKED_FOR_CLEARANCE, PEERS_PER_ROUND
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
@@ -520,11 +520,27 @@ def test_the_first_of_many_members_takes_the_census():
 @pytest.mark.parametrize("rank", [1, 3])
 def test_a_later_member_asks_a_few_and_takes_the_census_only_in_its_turn(rank):
     me = Replica(48)
-    rounds = [list_behind(me, MANY[:rank]) for _ in range(INFORMED + 5 * ROUNDS_PER_TURN)]
+    turn = len(MANY) // PEERS_PER_ROUND
+    rounds = [list_behind(me, MANY[:rank]) for _ in range(INFORMED + 5 * turn)]
     whole = [number for number, asked in enumerate(rounds) if asked == {*MANY}]
-    assert len(whole) == ROUNDS_PER_TURN
-    assert whole[0] == INFORMED - 2 + rank * ROUNDS_PER_TURN
-    assert all(A in asked and len(asked) <= LAN.k + 1 for asked in rounds if asked != {*MANY})
+    assert len(whole) == turn
+    assert whole[0] == INFORMED - 2 + rank * turn
+    assert all(asked in ({A}, {*MANY}) for asked in rounds)
+
+
+def test_a_later_member_also_asks_a_subject_that_has_answered_as_cleared():
+    me = Replica(48)
+    list_behind(me, [A])
+    me.witness.on_ack(ProbeAck(C, me.members[C].node_id, 1, HERE, 7, 0, 48, cleared=True), me.now)
+    assert not me.is_cleared, "the answer to a monitor's probe may be old"
+    assert list_behind(me, [A]) == {A, C}
+    me.hears(C, size=48, cleared=True)
+    assert me.is_cleared
+
+
+@pytest.mark.parametrize(("rank", "asked"), [(3, {A}), (30, set())])
+def test_only_early_joiners_look_for_the_first_running_replica(rank, asked):
+    assert list_behind(Replica(0), MANY[:rank]) == asked
 
 
 def test_the_first_of_many_members_vouches_for_a_later_one():
