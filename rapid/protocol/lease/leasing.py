@@ -62,7 +62,9 @@ class Leasing:
             if now < (resumes := self._context.embargo.until + RETRY_AFTER * own.duration):
                 own.due = resumes
             elif self._may_lease(now):
-                keepers, request = own.ask(now, has_voted=self._epoch.votes and not self._epoch.grants_leases)
+                has_voted = self._epoch.votes and not self._epoch.grants_leases
+                awaits_witness = (witness := self._context.witness) is not None and not witness.has_claim
+                keepers, request = own.ask(now, has_voted=has_voted, awaits_witness=awaits_witness)
                 self._send_all([(one, request) for one in keepers], now)
             else:
                 own.postpone(now)

@@ -117,6 +117,8 @@ class OwnLease:
         self._queried_at = -inf
         self._unanswered = 0
         """The number of consecutive requests without a timely answer."""
+        self._excused = 0
+        """How many of them say nothing about their keeper."""
         self._slowest = 0.0
         """The slowest recent answer in seconds, decaying by ``FORGET``."""
         self._took, self._answered_at = 0.0, -inf
@@ -141,7 +143,7 @@ class OwnLease:
         self.joined = () if cut is None else [member.endpoint for member in cut.joined]
         self._keepers = ()
         self._sent.clear()
-        self._unanswered, self._made_last_call = 0, False
+        self._unanswered, self._excused, self._made_last_call = 0, 0, False
         self._durations.follow(configuration, now)
         self.duration = self._durations.held
         wait = 0.0
@@ -186,15 +188,21 @@ class OwnLease:
 
     # -- requests
 
-    def ask(self, now: float, *, has_voted: bool = False) -> tuple[Sequence[Endpoint], LeaseRequest]:
+    def ask(
+        self, now: float, *, has_voted: bool = False, awaits_witness: bool = False
+    ) -> tuple[Sequence[Endpoint], LeaseRequest]:
         """Return the keepers to ask and the next request.
 
         All members begin with the first voter, so that the voters are asked once for all. Each further
         attempt asks the next keeper, and several voters while there is a lease to save. A member that
-        ``has_voted`` for a change expects no answer, and leaves the voters their time for the decision.
+        ``has_voted`` for a change expects no answer, and leaves the voters their time for the decision. Nor
+        does one of many that ``awaits_witness``, where each further keeper would connect to all in vain.
         """
-        view, attempt = self._configuration, self._unanswered
+        view = self._configuration
         assert view is not None, "only a member asks for a lease"
+        if awaits_witness and view.size > FEW and now >= self.until:
+            self._excused = self._unanswered
+        attempt = self._unanswered - self._excused
         if attempt:
             keepers = self._order_keepers(view)
             # the keepers before the last helpful one have probably failed
@@ -312,7 +320,7 @@ class OwnLease:
             if self._unanswered and lease.sender != view.first_voter:
                 self._stand_in = lease.sender
             self.until = max(self.until, until)
-            self._unanswered, self._made_last_call = 0, False
+            self._unanswered, self._excused, self._made_last_call = 0, 0, False
             self._schedule_renewal(view, lease, until, now)
         return True
 

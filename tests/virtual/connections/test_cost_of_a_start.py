@@ -107,3 +107,17 @@ def test_a_member_needs_hardly_more_connections_in_a_cluster_of_twice_the_size(s
     small, large = measure(set_up, 24), measure(set_up, 48)
     assert min(small, large) > 5, "the count misses connections"
     assert large <= min(1.3 * small, MOST)
+
+
+def test_members_that_await_their_witness_do_not_ask_one_keeper_after_another():
+    async def main(network):
+        replicas = Replicas(network, 30)
+        replicas.launch(replicas.addresses, has_witness=True, works=True)
+        await asyncio.sleep(4)
+        with count_connections() as connections:
+            await asyncio.sleep(9)
+        assert not replicas.owners
+        await network.until(lambda: replicas.owners, 8)
+        return connections.call_count
+
+    assert VirtualNetwork().run(main) <= 2 * 30, "the first keeper and its members connect to each other"
