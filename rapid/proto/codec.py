@@ -288,6 +288,7 @@ def _pack_join_reply(message: JoinReply) -> pb.JoinReply:
         remembers=message.remembers,
         crowd=message.crowd,
         assents=message.assents,
+        referral=None if message.referral is None else values.endpoint(message.referral),
     )
 
 
@@ -312,6 +313,7 @@ def _unpack_join_reply(raw: pb.JoinReply, sender: Endpoint) -> JoinReply:
         remembers=raw.remembers,
         crowd=raw.crowd,
         assents=raw.assents,
+        referral=values.read_endpoint(raw.referral) if raw.HasField("referral") else None,
     )
 
 

@@ -159,6 +159,7 @@ class JoinReply:
     as in a :class:`Probe`. ``remembers``: the sender is a voter whose state file names a cluster, so the
     joiner must not found another one. ``crowd`` is the number of joiners at the sender, if they are many.
     ``assents``: a vote that counts for the majority of the seeds, but not for ``bootstrap_expect``.
+    ``referral`` is the peer at which the sender waits for its own admission, in a crowd.
     """
 
     sender: Endpoint
@@ -176,6 +177,7 @@ class JoinReply:
     remembers: bool = False
     crowd: int = 0
     assents: bool = False
+    referral: Endpoint | None = None
 
 
 @dataclass(slots=True)

@@ -114,6 +114,11 @@ class BulkJoin:
             self._answer_waiting(request, token, context.now)
         return waits
 
+    def refer(self, request: JoinRequest) -> Endpoint | None:
+        """Name the crowd of this joining seed to a process that waits here, and would miss their view."""
+        gathers_at = self._attempt.gathers_at if self._attempt is not None and request.waits else None
+        return None if gathers_at == request.sender else gathers_at
+
     def enlist(self, request: ObserveRequest, token: Hashable | None, now: float) -> bool:
         """Have a joiner verified by sponsors. Return False if it must join through its observers instead."""
         joiner, sponsor = request.member, self._sponsor_for(request.cluster_id, request.version)
@@ -216,9 +221,8 @@ class BulkJoin:
         self._attempt = attempt if attempt.contact is not None else None
         if self._followed != self._position:
             self._followed, self._sponsor = self._position, None
-            self._backlog = deque(
-                [self._replay(self._answer_waiting)] if self.size and attempt.is_seed else []
-            )
+            has_waiting = attempt.is_seed and self.crowd.arrivals()
+            self._backlog = deque([self._replay(self._answer_waiting)] if has_waiting else [])
             self._flush_and_schedule(now)
 
     def enter(self, epoch: Epoch, cut: Cut | None, now: float) -> None:
@@ -337,7 +341,9 @@ class BulkJoin:
 
     def _answer_waiting(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
         reply = replies.waiting(self._context, self._attempt, request.attempt, self.size)
-        self._context.outbox.answer(token, request.sender, reply)
+        reply.referral = self.refer(request)
+        if self.size or reply.referral:
+            self._context.outbox.answer(token, request.sender, reply)
 
     def _answer_entry(self, entry: Entry, now: float) -> None:
         """After a mass join, send the new view to a joiner whose sponsor cannot send it.

@@ -21,12 +21,13 @@ class BootstrapElection:
     the time at which it was asked for, so that it never counts longer than the voter keeps it.
 
     ``seeds`` is the number of seeds, where all addresses of this process count as one. ``is_seed``: this
-    process is one of them.
+    process is one of them. ``patience`` is the time for which a crowd may keep a running seed from answering.
     """
 
     def __init__(self, me: Endpoint, expected: int, settings: Settings) -> None:
         self.seeds = 0
         self.is_seed = False
+        self.patience = 0.0
         self.expected = expected
         self._me = me
         self._grant_lifetime = 3 * settings.join_attempt_timeout
@@ -68,13 +69,10 @@ class BootstrapElection:
     def seen(self) -> list[Endpoint]:
         return list(self._seen)
 
-    def is_candidate(self, now: float, patience: float = 0.0) -> bool:
-        """Expire old sightings, and return whether this process should ask for votes.
-
-        Sightings last longer by the ``patience`` with which the last round has waited for a silent seed.
-        """
+    def is_candidate(self, now: float) -> bool:
+        """Expire old sightings, and return whether this process should ask for votes."""
         for process, at in list(self._seen.items()):
-            if at + self._grant_lifetime + patience < now:
+            if at + self._grant_lifetime + self.patience < now:
                 del self._seen[process]
                 self._seen_seeds.pop(process, None)
                 self._abstaining.discard(process)
@@ -118,4 +116,6 @@ class BootstrapElection:
         return sum(lasting.values()) + 1 >= self.expected and 2 * seeds + wins_ties > self.seeds
 
     def _has_granted(self, now: float) -> bool:
-        return now < self._until
+        # a silent candidate may have won, and be busy with the joiners
+        is_silent = self._candidate is not None and self._seen.get(self._candidate, -inf) < self._until
+        return now < self._until + is_silent * self.patience

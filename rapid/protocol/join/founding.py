@@ -89,10 +89,10 @@ class Founding:
             return ""
         return explain_no_founder(self.decide(now), self.contacts, self._election)
 
-    def is_candidate(self, now: float, patience: float = 0.0) -> bool:
+    def is_candidate(self, now: float) -> bool:
         """Return whether this process asks for votes."""
         may_stand = self.is_electing and self._update_election(now) is Rule.VOTE
-        return may_stand and self._election.is_candidate(now, patience)
+        return may_stand and self._election.is_candidate(now)
 
     def create_request(self, node_id: NodeId, attempt: int, *, to_seed: bool) -> JoinRequest:
         """Create a join request, which says whether this process can be the founder."""
@@ -130,9 +130,8 @@ class Founding:
             is_seed = asked is not None and asked.seed in contacts.next_seeds
             election.on_seen(reply.sender, is_seed, now, will_ask=will_ask)
             if reply.node_id is not None and reply.node_id.level < LEVEL_GATHERING:
-                election.defer_to(
-                    reply.sender, now
-                )  # its release lacks the wait that makes two founders safe
+                # its release lacks the wait that makes two founders safe
+                election.defer_to(reply.sender, now)
         if (
             asked is not None
             and (reply.status is JoinStatus.GRANTED or reply.assents)

@@ -83,7 +83,7 @@ class JoinAttempt:
         self._began, self._founds = now, founds
         election = BootstrapElection(member.endpoint, expected if founds else 1, settings)
         self.founding = Founding(context, self._contacts, election, is_eligible=founds and member.votes)
-        self._pacing = Pacing(context, self._contacts, is_electing=self.founding.is_electing)
+        self._pacing = Pacing(context, self._contacts, election)
         self._has_asked_all = False
         """Whether the last round was whole."""
         self._progress = (0, 0)
@@ -173,8 +173,7 @@ class JoinAttempt:
             self._asking.cancel(endpoint)
             self._restart_wait(now)
             self._last_problem = Reason(f"seed {endpoint} cannot be reached", Cause.SEED_ABSENT)
-            if self._pacing.on_unreachable(endpoint, now):
-                self._ask_next_now(now)
+            self._ask_next_now(now, self._pacing.wait_after_failure(endpoint, now))
         if endpoint == self._relay:
             self._relay, self._phase = None, self._asking
             self._ask_next_now(now)
@@ -193,6 +192,11 @@ class JoinAttempt:
     def version(self) -> int:
         """The version of the view that this process last asked observers to admit it to, or 0."""
         return 0 if self._target is None else self._target.version
+
+    @property
+    def gathers_at(self) -> Endpoint | None:
+        """The peer at which this process waits for admission in a crowd, if any."""
+        return None if self._target is None else self._target.gathers_at
 
     @property
     def recent(self) -> bool:
@@ -276,7 +280,7 @@ class JoinAttempt:
         if self._pacing.on_requested(request, now):
             has_answered = self._contacts.answers.get(caller) in (Answer.OUTSIDE, Answer.HESITANT)
             if self._asking.awaits(caller) and self._phase_at(now) is self._asking:  # it is busy, but runs
-                self._schedule(self._asking.extend(now + self._pacing.patience), now)
+                self._schedule(self._pacing.extend_wait(self._asking, now), now)
             elif not (has_answered or self._asking.awaits(caller)):
                 self._ask_first(caller, now)  # to be in its crowd
         return self.founding.vote(request, now) if self._founds else JoinStatus.NOT_A_MEMBER
@@ -291,8 +295,7 @@ class JoinAttempt:
         if asked is None and not self.expects(reply.sender):
             self._outbox.reject("unrequested_reply", reply.sender)
             return None
-        is_late = bool(reply.attempt) and asked is None
-        self._pacing.on_answered(None if asked is None else asked.seed, reply.crowd, is_late=is_late)
+        self._pacing.on_answered(reply, asked, now)
         self._restart_wait(now)
         self._awaits_cluster = asked is not None and reply.cluster_id is None
         evidence = reply
@@ -354,7 +357,7 @@ class JoinAttempt:
 
     def _restart_wait(self, now: float) -> None:
         if self._awaits_cluster or not self._pacing.is_busy:
-            self.waits_since = now
+            self.waits_since = now - self._pacing.slowest
 
     def _extend_deadline(self, now: float) -> None:
         if self._deadline < now + self._settings.join_timeout:
@@ -363,7 +366,9 @@ class JoinAttempt:
 
     def _follow(self, reply: JoinReply, asked: Asked | None, now: float) -> Outcome | None:
         """Act on the status of another process' reply."""
-        if reply.status in ADMITTING and reply.cluster_id:
+        if reply.referral and self._target is None and self._pacing.is_referred(self._asking, reply, now):
+            self._ask_first(reply.referral, now)
+        elif reply.status in ADMITTING and reply.cluster_id:
             if self._is_behind(reply) or self._try_postpone(asked, reply.cluster_id):
                 self._ask_next_now(now)
             else:
@@ -440,12 +445,8 @@ class JoinAttempt:
         is_vote = reply.status is JoinStatus.GRANTED or reply.assents
         if may_found and is_vote and self.founding.decide(now) is Rule.ELECT:
             return self._end(FoundCluster(Rule.ELECT))
-        if asked is not None and pacing.is_waiting(now):
-            asking.round.cut_short()
-        elif asked is not None and pacing.is_long:
-            asking.extend(now + pacing.patience)  # a seed that is in a cluster is the busiest
+        wait = pacing.wait_after_answer(asking, reply, asked, now)
         asking.round.add(reply.observers)
-        wait = pacing.wait_after_answer(reply.sender, reply.crowd, now, is_late=asked is None)
         if wait and self._phase_at(now) is asking:
             self._relay = reply.sender
             self._enter(Waiting(now + wait), now)
@@ -497,9 +498,8 @@ class JoinAttempt:
     def _continue_round(self, now: float) -> Outcome | None:
         """Ask the next peer, wait for the last answers, or end the round."""
         asking = self._asking
-        asking.extend(until := asking.asked_at + self._pacing.wait_under_load(now))
-        if self._pacing.is_client and asking.pending and now < until:
-            self._schedule(until, now)
+        if wait := self._pacing.wait_under_load(asking, now):
+            self._schedule(now + wait, now)
             return None
         for seed in asking.expire(now):
             self._contacts.answers.record(seed, Answer.SILENT)
@@ -515,13 +515,12 @@ class JoinAttempt:
     def _ask_next(self, now: float) -> None:
         """Ask the next peer. A caller asks the whole round, and so does a candidate, since votes expire."""
         asking, pacing, contacts = self._asking, self._pacing, self._contacts
-        waits = pacing.is_waiting(now)
-        is_candidate = self.founding.is_candidate(now, pacing.is_long * pacing.patience) and not waits
-        is_calling = now >= pacing.turn and asking.attempt > 0  # in a running cluster, one request is enough
+        waits, is_calling = pacing.is_waiting(now), pacing.is_calling(asking, now)
+        is_candidate = self.founding.is_candidate(now) and not waits
         if is_calling and not self._has_asked_all:
             asking.reset_backoff()
-        if asking.attempt == 1 and asking.pending and self._is_first_join and not pacing.is_client:
-            self._outbox.put(Discover())  # the first seed may be slow because the list is filling up
+        if pacing.wants_look_up(asking):
+            self._outbox.put(Discover())
         for _ in range(len(asking.round) if is_calling or is_candidate else 1):
             contacts.answers.on_asked(seed := asking.ask_next(now))
             to_seed = self._is_first_join and seed in contacts.next_seeds
@@ -529,9 +528,7 @@ class JoinAttempt:
             request.expected_cluster_id = self._cluster_id
             request.candidate, request.waits = is_candidate, waits
             self._outbox.send(seed, request)
-        if pacing.is_long:
-            asking.extend(now + pacing.patience)
-        self._schedule(now + pacing.wait_for_seed(seed, now, is_last=not asking.round), now)
+        self._schedule(now + pacing.wait_for_seed(asking, seed, now), now)
 
     def _has_searched(self, now: float) -> bool:
         """Return whether all peers were asked for long enough, and any former cluster has ended."""
@@ -565,11 +562,11 @@ class JoinAttempt:
             self._asking.round.put_first(peer)
             self._ask_next_now(now)
 
-    def _ask_next_now(self, now: float) -> None:
-        """Send the next peer a join request immediately, unless an admission is pending or announced."""
+    def _ask_next_now(self, now: float, pause: float = 0.0) -> None:
+        """Ask the next peer within ``pause`` seconds, unless an admission is pending or announced."""
         is_observed = isinstance(self._phase_at(now), Observed) or self._fetching.admitted is not None
         if not is_observed and self._asking.may_continue:
-            self._schedule(now, now)
+            self._schedule(min(self.due, now + pause), now)
 
     @property
     def reason(self) -> str:

@@ -10,6 +10,7 @@ did that with a long list, every process would connect to every other. So at a f
    turn at the earliest caller, and at the seed after itself, which may be in a cluster.
 4. The first seed calls at once, and any other when no earlier seed has asked it for a while. As each waiting
    seed asks the next running one, only the earliest takes over.
+5. A seed that is in a crowd refers those that wait at it there, so that one view admits them all.
 
 docs/internals/design.md, "Who waits for whom", says what ends each wait. The constants count in
 ``join_attempt_timeout``.
@@ -22,9 +23,12 @@ from math import inf, log2
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
+from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import Contacts
+from rapid.protocol.join.phases import Asked, Asking
+from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.join.timeouts import wait_in_crowd
-from rapid.protocol.messages import JoinRequest
+from rapid.protocol.messages import JoinReply, JoinRequest
 
 LONG_LIST = 16
 """With more other seeds than this, only callers ask them all."""
@@ -34,6 +38,8 @@ FIRST_WAIT, BACKOFF_FACTOR, MAX_SEED_WAIT = 0.25, 4, 4
 """The wait for one seed of a short list. At a client, it grows with each unanswered request."""
 WAIT_PER_LAG = 100
 """Timers that fire late show a crowded machine, on which an answer takes about this many times as long."""
+WAIT_PER_REFUSAL = 20
+"""So does a slow refusal by the first seed, which then gets this many times as long to start and call."""
 FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
 """If more than ``FEW_SEEDS`` seeds all seem dead, they share a wait of ``SWEEP``. Each gets at least
 ``SHORTEST_WAIT``."""
@@ -42,8 +48,9 @@ FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
 class Pacing:
     """Orders the peers of a joiner's rounds, and computes its waits, in seconds."""
 
-    def __init__(self, context: Context, contacts: Contacts, *, is_electing: bool) -> None:
-        self._context, self._contacts, self._is_electing = context, contacts, is_electing
+    def __init__(self, context: Context, contacts: Contacts, election: BootstrapElection) -> None:
+        self._context, self._contacts = context, contacts
+        self._election, self._is_electing = election, election.expected > 1
         self._timeout = context.settings.join_attempt_timeout
         self._is_first_join = context.configuration is None
         self._places: dict[Endpoint, int] = {}
@@ -52,10 +59,15 @@ class Pacing:
         self._draw = 0.0
         """A random fraction, which keeps clients apart. They all have the last rank."""
         self._caller: Endpoint | None = None
+        self._referral: Endpoint | None = None
         self._called_at = self._quiet_from = -inf
         self._last_heard: Endpoint | None = None
         self._wait = FIRST_WAIT
         self._silent_since = inf
+        self._unanswered: dict[Endpoint, float] = {}
+        """Since when this process has waited at the first seed without an answer."""
+        self.slowest = 0.0
+        """The longest such wait that an answer has ended."""
         self.is_busy = False
         """Whether a seed has reported a crowd, or has answered after the timeout."""
 
@@ -71,16 +83,24 @@ class Pacing:
         return bool(self._places)
 
     @property
-    def turn(self) -> float:
+    def _turn(self) -> float:
         """The time from which this process is a caller."""
         if not self._rank:
             return self._quiet_from if self.is_long else inf
         stagger = log2((self._rank + 1) / 2) / 2 + self.is_client * self._draw * 2
-        return self._quiet_from + 2 * self.patience + stagger * self._timeout
+        return self._quiet_from + 2 * self._patience + stagger * self._timeout
 
     def is_waiting(self, now: float) -> bool:
         """Return whether this process leaves it to a caller to ask all seeds."""
-        return self.is_long and now < self.turn
+        return self.is_long and now < self._turn
+
+    def is_calling(self, asking: Asking, now: float) -> bool:
+        """Return whether to ask the rest of the round at once. A running cluster needs only one request."""
+        return now >= self._turn and asking.attempt > 0
+
+    def wants_look_up(self, asking: Asking) -> bool:
+        """Return whether a seed's first request is slow, which it may be because the list is filling up."""
+        return asking.attempt == 1 and bool(asking.pending) and self._is_first_join and not self.is_client
 
     def on_discovered(self, now: float) -> None:
         """Rank this process among the seeds of the latest look-up."""
@@ -92,6 +112,7 @@ class Pacing:
             self._draw = self._context.rng.random()
         order, self._rank = self._contacts.rank_seeds(by_address=self._is_electing)
         self._places = {seed: place for place, seed in enumerate(order)}
+        self._expect_crowd(len(order))
         if not self._rank and now >= self._quiet_from:
             self._quiet_from = -inf  # it stays a caller when a witness moves silent seeds before it
 
@@ -105,6 +126,18 @@ class Pacing:
         if request.waits or (now < self._called_at + interval and place > self._places[self._first]):
             return False
         self._caller, self._called_at = seed, now
+        return True
+
+    def is_referred(self, asking: Asking, reply: JoinReply, now: float) -> bool:
+        """Return whether to wait at the member that a reply names. If that fails, its sender comes next."""
+        if (member := reply.referral) is None or member not in self._places or not self.is_waiting(now):
+            return False
+        is_tried = member == self._referral or self._contacts.answers.get(member) is Answer.SILENT
+        if is_tried or asking.awaits(member):
+            return False
+        self._caller = self._referral = member
+        self.postpone(now)
+        asking.round.put_first(reply.sender)
         return True
 
     def postpone(self, until: float) -> None:
@@ -137,31 +170,46 @@ class Pacing:
     # -- how long to wait
 
     @property
-    def patience(self) -> float:
+    def _patience(self) -> float:
         """The time for which a seed of a long list may be busy, because all the others start too."""
         return max(self._timeout, wait_in_crowd(self._context.settings, 0.0, len(self._places)) / 2)
 
-    def wait_for_seed(self, seed: Endpoint, now: float, *, is_last: bool) -> float:
+    def extend_wait(self, asking: Asking, now: float) -> float:
+        """Keep the requests to a long list open for a seed that is busy. Return until when they are."""
+        return asking.extend(now + self._patience if self.is_long else -inf)
+
+    def wait_for_seed(self, asking: Asking, seed: Endpoint, now: float) -> float:
         """Return the wait for the seed that is being asked. A round waits longer for its last."""
+        self.extend_wait(asking, now)
+        if self.is_waiting(now) and seed == self._first:
+            self._unanswered = {seed: self._unanswered.get(seed, now)}
+            return min(self._patience, self._turn - now)
         if self.is_waiting(now):
-            return min(self.patience if seed == self._first else self._timeout, self.turn - now)
+            return min(self._timeout, self._turn - now)
+        is_last = not asking.round
         wait = max(self._wait if self.is_client else FIRST_WAIT, float(is_last))
         self._wait = min(BACKOFF_FACTOR * wait, MAX_SEED_WAIT)
         return min(wait * self._timeout, inf if is_last else self._limit_wait(now))
 
-    def wait_after_answer(self, seed: Endpoint, crowd: int, now: float, *, is_late: bool) -> float:
+    def wait_after_answer(self, asking: Asking, reply: JoinReply, asked: Asked | None, now: float) -> float:
         """Return the time to stay with a seed that is in no cluster. It tells a crowd when that changes."""
-        wait = wait_in_crowd(self._context.settings, 0.0, crowd)
+        seed, wait = reply.sender, wait_in_crowd(self._context.settings, 0.0, reply.crowd)
         if self.is_waiting(now):  # the next seed must hear from this process before its turn
-            return min(max(wait, self.patience / 2), self.patience, self.turn - now)
+            if asked is not None:
+                asking.round.cut_short()
+            return min(max(wait, self._patience / 2), self._patience, self._turn - now)
+        if asked is not None:
+            self.extend_wait(asking, now)  # a seed that is in a cluster is the busiest
         if self._is_electing and seed != min(self._contacts.next_seeds, default=seed):
             wait = 0.0  # the crowd gathers at the likely founder, or it would enter in several views
-        return max(wait, is_late * self._timeout) if self.is_client and not self.is_long else 0.0
+        return max(wait, (asked is None) * self._timeout) if self.is_client and not self.is_long else 0.0
 
-    def wait_under_load(self, now: float) -> float:
-        """Return the least time that a request gets. A seed may share this process's overloaded cores."""
+    def wait_under_load(self, asking: Asking, now: float) -> float:
+        """Return for how much longer to ask nobody else. A seed may share this process's overloaded cores."""
         wait = min(WAIT_PER_LAG * self._context.delays.lag(now), MAX_SEED_WAIT * self._timeout)
-        return wait if self._is_first_join else 0.0
+        asking.extend(until := asking.asked_at + self._is_first_join * wait)
+        is_one_of_many = self.is_client or self.is_waiting(now)
+        return max(0.0, until - now) if is_one_of_many and asking.pending else 0.0
 
     def _limit_wait(self, now: float) -> float:
         """Return the longest wait for one of many silent seeds. The first three may only be busy."""
@@ -171,17 +219,24 @@ class Pacing:
         first_three = self._silent_since + (FIRST_WAIT + 1 + MAX_SEED_WAIT) * self._timeout - now
         return max(first_three, self._timeout * max(SWEEP / seeds, SHORTEST_WAIT))
 
-    def on_answered(self, seed: Endpoint | None, crowd: int, *, is_late: bool) -> None:
-        """Record an answer to a request that was sent to ``seed``, if that is known."""
-        self._last_heard = seed or self._last_heard
-        self.is_busy |= bool(crowd) or is_late
+    def on_answered(self, reply: JoinReply, asked: Asked | None, now: float) -> None:
+        """Record an answer. Its request is unknown if the answer is late, or was sent unasked."""
+        crowd = reply.crowd
+        self._last_heard = self._last_heard if asked is None else asked.seed
+        self.slowest = max(self.slowest, now - self._unanswered.pop(reply.sender, now))
+        self.is_busy |= bool(crowd or (reply.attempt and asked is None))
         self._wait = MAX_SEED_WAIT if crowd else FIRST_WAIT
+        self._expect_crowd(crowd)
         self.reset_silence()
 
-    def on_unreachable(self, seed: Endpoint, now: float) -> bool:
-        """Return whether to ask the next seed at once. The first may be about to start, and then calls."""
-        self._wait = FIRST_WAIT
-        return not (self.is_waiting(now) and seed == self._first)
+    def _expect_crowd(self, size: int) -> None:
+        election = self._election
+        election.patience = max(election.patience, wait_in_crowd(self._context.settings, 0.0, size) / 2)
+
+    def wait_after_failure(self, seed: Endpoint, now: float) -> float:
+        """Return the pause before the next seed. On a crowded machine, the first may be about to start."""
+        self._wait, took = FIRST_WAIT, now - self._unanswered.pop(seed, now)
+        return WAIT_PER_REFUSAL * took if self.is_waiting(now) else 0.0
 
     def reset_silence(self) -> None:
         """Wait the full time for each seed again."""

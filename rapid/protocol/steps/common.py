@@ -70,11 +70,12 @@ def turn_away(
     ended: ClusterId | None = None,
     crowd: int = 0,
     assents: bool = False,
+    referral: Endpoint | None = None,
 ) -> None:
     """Tell a joiner that this process cannot admit it. It may name ``members`` that can."""
     context = parts.context
     reply = JoinReply(context.me, status, ended, 0, tuple(members), detail, context.node_id, request.attempt)
-    reply.remembers, reply.crowd, reply.assents = context.remembers, crowd, assents
+    reply.remembers, reply.crowd, reply.assents, reply.referral = context.remembers, crowd, assents, referral
     context.outbox.answer(token, request.sender, reply)
 
 

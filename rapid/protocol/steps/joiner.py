@@ -49,7 +49,15 @@ def on_join_request(parts: Parts, state: Joining, request: JoinRequest, token: T
         assents = status is JoinStatus.GRANTED and not state.attempt.founding.is_electing
         status = JoinStatus.NOT_A_MEMBER if assents else status
         common.turn_away(
-            parts, request, token, detail, status=status, ended=ended, crowd=bulk.size, assents=assents
+            parts,
+            request,
+            token,
+            detail,
+            status=status,
+            ended=ended,
+            crowd=bulk.size,
+            assents=assents,
+            referral=bulk.refer(request),
         )
 
 

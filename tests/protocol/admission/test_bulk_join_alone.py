@@ -55,6 +55,7 @@ class Process:
             cluster_id=contact and CLUSTER,
             version=version if contact else 0,
             contact=contact,
+            gathers_at=contact,
             is_seed=is_seed,
             serves=lambda asked: serves and asked.k,
             recent=True,
@@ -196,6 +197,15 @@ def test_a_seed_announces_each_joiner_once_to_a_collector_that_knows_of_that(lev
     assert process.sent(Joiners) == [announcement] * announces
 
 
+def test_the_collector_waits_for_the_joiners_of_a_seed_that_is_joining_too():
+    process = Process(LAST)
+    process.context.set_seeds([OLD.endpoint])
+    process.tell(LAST, 50)
+    process.tell(OLD, 51, 52, verified=False)
+    process.run(1.35)
+    assert (process.admitted, process.stats["late_joiners"]) == ([], 0)
+
+
 def test_the_collector_waits_for_announced_joiners_and_admits_only_verified_ones():
     process = Process(LAST)
     process.tell(LAST, 50)
@@ -324,6 +334,17 @@ def test_a_joiner_that_has_given_up_takes_no_wards():
     process.follow(contact=None)
     process.tell(FIRST, 0, verified=False)
     assert (process.probed(), process.stats["late_joiners"]) == ([], 1)
+
+
+def test_a_joining_seed_refers_the_seeds_that_wait_at_it_to_its_contact():
+    process, waiting = Process(), replace(request(0), waits=True)
+    for asked in (waiting, request(2)):
+        process.bulk.on_asked(asked, asked.sender, 0.5)
+    assert process.bulk.refer(waiting) is None
+    process.follow()
+    process.run()
+    assert [one.message.referral for one in process.sent(JoinReply)] == [FIRST.endpoint]
+    assert process.bulk.refer(waiting) == FIRST.endpoint
 
 
 def test_a_joining_seed_keeps_a_crowd_waiting_and_names_its_cluster():

@@ -7,10 +7,14 @@ import asyncio
 import pytest
 
 import rapid
+from rapid.overlay.member import Endpoint
 from rapid.protocol.join.bootstrap_election import BootstrapElection
+from rapid.protocol.messages import JoinReply, JoinRequest
 from rapid.settings import Settings
 from rapid.testing import VirtualNetwork
 from tests.protocol.harness import at
+from tests.protocol.join.test_join_steps import GRANTED, OUTSIDE, WAIT, Joiner
+from tests.protocol.situations import OTHER
 
 
 def launch(network, started, hosts, **options):
@@ -54,8 +58,22 @@ def test_a_candidate_finds_the_expected_voters_behind_a_crowd_of_workers():
 
 def test_a_candidate_still_counts_those_that_answered_before_it_waited_for_a_silent_seed():
     election = BootstrapElection(at(0), 3, Settings.lan())
-    election.is_seed = True
+    election.is_seed, election.patience = True, 6.0
     for number in (1, 2):
         election.on_seen(at(number), True, 0.0)
-    assert election.is_candidate(7.0, patience=6.0)
-    assert not election.is_candidate(10.0, patience=6.0)
+    assert election.is_candidate(7.0)
+    assert not election.is_candidate(10.0)
+
+
+@pytest.mark.parametrize(
+    ("crowd", "is_heard", "votes_again"), [(0, False, True), (250, False, False), (250, True, True)]
+)
+def test_a_vote_lasts_while_a_crowd_may_keep_its_candidate_from_answering(crowd, is_heard, votes_again):
+    joiner, expired = Joiner(0, 1, 2, founds=True, expected=2), 3 * WAIT + 1
+    joiner.attempt.on_replied(JoinReply(at(0), OUTSIDE, None, 0, attempt=1, crowd=crowd), 0.0)
+    assert joiner.is_asked(0, 0.0, candidate=True) is GRANTED
+    if is_heard:
+        joiner.is_asked(0, expired)
+    rival = JoinRequest(Endpoint("0", 1), OTHER, 1, 10, 9, 3, candidate=True)
+    assert (joiner.attempt.on_requested(rival, expired) is GRANTED) == votes_again
+    assert joiner.attempt.on_requested(rival, expired + 8 * WAIT) is GRANTED

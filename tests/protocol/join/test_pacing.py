@@ -7,6 +7,7 @@ from itertools import pairwise
 import pytest
 
 from rapid.protocol.join.outcome import FoundCluster
+from rapid.protocol.messages import JoinReply
 from tests.protocol.harness import at
 
 from .test_join_steps import OUTSIDE, WAIT, Joiner
@@ -38,7 +39,7 @@ def find_turn(rank):
 
 
 def test_a_later_seed_asks_only_the_first_seed_and_its_neighbour_while_the_first_calls():
-    joiner, asked = Joiner(*LONG[:9], 1, *LONG[9:], founds=True), set()
+    joiner, asked = behind_nine(), set()
     joiner.hears(2, OUTSIDE, 1, 0.0)
     for second in range(1, 40):
         for now, to, request in list_asked(joiner, second):
@@ -67,3 +68,37 @@ def test_a_client_asks_the_seed_of_a_late_look_up_next(stale):
     joiner = Joiner(*stale)
     joiner.attempt.on_discovered([at(50)])
     assert joiner.next_request()[1] == at(50)
+
+
+def behind_nine():
+    return Joiner(*LONG[:9], 1, *LONG[9:], founds=True)
+
+
+@pytest.mark.parametrize(("lag", "pause"), [(0.0, WAIT), (0.6, 2 * WAIT)])
+def test_a_waiting_seed_opens_its_next_connection_later_on_a_crowded_machine(lag, pause):
+    joiner = Joiner(*range(2, 100), 1, *range(100, 250), founds=True)
+    began, neighbour, _ = joiner.next_request()
+    joiner.context.delays.on_timer(began - lag, began)
+    now, following, _ = joiner.next_request()
+    assert (neighbour, following) == (at(100), at(101))
+    assert pause <= now - began + 1e-9 < 2.1 * pause
+
+
+def test_a_waiting_seed_asks_the_member_to_which_it_is_referred_at_once():
+    joiner = behind_nine()
+    joiner.attempt.on_replied(JoinReply(at(2), OUTSIDE, None, 0, attempt=1, referral=at(30)), 0.1)
+    assert joiner.next_request()[:2] == (0.1, at(30))
+
+
+def test_the_wait_for_a_slow_caller_counts_as_a_wait_for_the_crowd_but_not_that_for_its_cluster():
+    joiner = behind_nine()
+    joiner.hears(2, OUTSIDE, 1, 1.5)
+    joiner.is_referred(10.0)
+    assert joiner.attempt.waits_since == 10.0 - 1.5
+
+
+@pytest.mark.parametrize(("took", "asks_at"), [(0.001, 0.021), (0.5, 38 / 32 * WAIT)])
+def test_only_a_slow_refusal_keeps_a_joiner_waiting_for_the_first_seed(took, asks_at):
+    joiner = behind_nine()
+    joiner.attempt.unreachable(at(2), took, refused=True)
+    assert joiner.next_request()[:2] == (pytest.approx(asks_at), at(11))
