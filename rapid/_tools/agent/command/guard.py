@@ -192,22 +192,17 @@ def _spawn(
 
     def prepare() -> None:
         prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
+        with suppress(OSError):  # a sandbox may lack these; the member then kills the group
+            fcntl.fcntl(tripwire, fcntl.F_SETOWN, -os.getpid())
+            fcntl.fcntl(tripwire, fcntl.F_SETSIG, signal.SIGKILL)
+            fcntl.fcntl(tripwire, fcntl.F_SETFL, os.O_ASYNC)
         unblock()
 
     # only the guard holds the writing end; when that closes, the kernel sends SIGKILL to the whole group
     tripwire, _ = os.pipe()
-    child = subprocess.Popen(
-        command,
-        env=environment,
-        process_group=0,
-        pass_fds=[tripwire],
-        preexec_fn=prepare,
+    return subprocess.Popen(
+        command, env=environment, process_group=0, pass_fds=[tripwire], preexec_fn=prepare
     )
-    with suppress(OSError):  # the group may have ended already
-        fcntl.fcntl(tripwire, fcntl.F_SETOWN, -child.pid)
-        fcntl.fcntl(tripwire, fcntl.F_SETSIG, signal.SIGKILL)
-        fcntl.fcntl(tripwire, fcntl.F_SETFL, os.O_ASYNC)
-    return child
 
 
 def _list_children() -> list[int]:

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import signal
+import sys
 
 import pytest
 
@@ -88,3 +89,28 @@ async def test_a_command_does_not_start_without_a_lease_or_a_program(left, expir
     command.extend(clock() + left)
     await command.ended.wait()
     assert (command.expired, command.errno) == (expired, number)
+
+
+async def test_the_group_dies_with_a_guard_that_is_killed_just_after_the_start(tmp_path):
+    program = f"""if True:
+        import os, subprocess, time
+        from rapid._tools.agent.command import guard
+
+        def start_and_die(*arguments, start=subprocess.Popen, **options):
+            start(*arguments, **options)
+            while not os.path.exists("pids"):
+                time.sleep(0.01)
+            os.kill(os.getpid(), 9)
+
+        os.chdir({str(tmp_path)!r})
+        subprocess.Popen = start_and_die
+        guard._spawn(["sh", "-c", {STUBBORN!r}], dict(os.environ), lambda: None)
+    """
+    process = await asyncio.create_subprocess_exec(sys.executable, "-c", program)
+    assert await asyncio.wait_for(process.wait(), 60) == -signal.SIGKILL
+    pids = [int(pid) for pid in (tmp_path / "pids").read_text().split()]
+    try:
+        await until(lambda: not any(map(is_running, pids)), within=10)
+    finally:
+        for pid in filter(is_running, pids):
+            os.kill(pid, signal.SIGKILL)
