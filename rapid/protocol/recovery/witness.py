@@ -101,6 +101,8 @@ class Witness:
         """When each address began to refuse connections."""
         self._accounted_at: dict[Endpoint, float] = {}
         """When each address last answered, or refused a connection."""
+        self._young: dict[Endpoint, float] = {}
+        """When each address was last closed or unlisted, while its process cannot be ready for a census."""
         self._crashed: frozenset[Endpoint] = frozenset()
         self._aliases: set[Endpoint] = set()
         """The other listed addresses at which this process has answered itself."""
@@ -207,7 +209,10 @@ class Witness:
         if not was_informed or not before <= listing.recent.keys():
             self._refused_at.clear()  # a process may have started there, and a dropped member cleared it
         if len(listing.recent) > ASKED_FOR_CLEARANCE + 1:  # most join before all members need to probe them
-            self._accounted_at |= {one: now for one in listing.recent if one not in before}
+            added = {one: now for one in listing.recent if one not in before}
+            self._accounted_at |= added
+            self._young |= added
+        self._young = {one: at for one, at in self._young.items() if now < at + listing.wait}
         is_blocked = listing.is_informed and context.configuration is not None and not self._is_cleared
         self._blocked_rounds = self._blocked_rounds + 1 if is_blocked else 0
         if details.search is not None:
@@ -245,7 +250,7 @@ class Witness:
         """Record that no process listens at an address, as while a replica starts or crashes."""
         self.siblings.on_refused(address)
         if address in self._listing.recent:
-            self._refused_at[address] = self._accounted_at[address] = now
+            self._refused_at[address] = self._accounted_at[address] = self._young[address] = now
             self._closed_since.setdefault(address, now)
             self._seek_clearance(now)
 
@@ -319,8 +324,10 @@ class Witness:
             if one == context.me or (one not in self._closed_since and (view is None or one in view))
         ]
         turn = self._blocked_rounds // max(SHORTEST_TURN, len(others) // PEERS_PER_ROUND)
-        if view is not None and listing.is_informed and context.me in (order[0], order[turn % len(order)]):
-            return others
+        if view is not None and listing.is_informed:
+            ready = [one for one in order if one == context.me or one not in self._young]
+            if context.me in (ready[0], ready[turn % len(ready)]):
+                return others
         if order[0] == context.me:
             asked = [*closed, *context.rng.sample(others, ASKED_FOR_CLEARANCE)]
         elif view is None:  # a late replica will be called, and need not look for the first running one

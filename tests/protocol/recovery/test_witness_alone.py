@@ -528,6 +528,15 @@ def test_a_later_member_asks_a_few_and_takes_the_census_only_in_its_turn(rank):
     assert all(asked in ({A}, {*MANY}) for asked in rounds)
 
 
+def test_a_member_takes_the_census_in_place_of_an_earlier_one_that_has_just_started():
+    me = Replica(48)
+    for _ in range(INFORMED - 4):
+        list_behind(me, [B])
+    me.witness.on_refused(B, me.now)
+    me.hears(B, size=48)
+    assert [list_behind(me, [B]) for _ in range(4)][-1] == {*MANY}
+
+
 def test_a_later_member_also_asks_a_subject_that_has_answered_as_cleared():
     me = Replica(48)
     list_behind(me, [A])
