@@ -158,7 +158,7 @@ class JoinReply:
     the observers of the earlier process at the address (``ADDRESS_IN_USE``). ``recent`` and ``embargo`` are
     as in a :class:`Probe`. ``remembers``: the sender is a voter whose state file names a cluster, so the
     joiner must not found another one. ``crowd`` is the number of joiners at the sender, if they are many.
-    ``assents``: a vote that counts for the majority of the seeds, but not for ``bootstrap_expect``.
+    ``assents``: the sender is a listed worker, which a candidate need not count among the seeds.
     ``referral`` is the peer at which the sender waits for its own admission, in a crowd.
     """
 

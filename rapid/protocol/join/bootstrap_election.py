@@ -36,7 +36,7 @@ class BootstrapElection:
         """The seen seeds, and when each was first seen or has last asked this process."""
         self._abstaining: set[Endpoint] = set()
         self._grants: dict[Endpoint, tuple[float, bool]] = {}
-        """When each vote was asked for, and whether it counts for ``expected``."""
+        """When each vote was asked for, and whether it is a vote, as opposed to a worker's assent."""
         self._candidate: Endpoint | None = None
         self._until = -inf
 
@@ -112,8 +112,10 @@ class BootstrapElection:
         lasting = {
             voter: counts for voter, (at, counts) in self._grants.items() if now < at + self._grant_lifetime
         }
-        seeds = 1 + sum(voter in self._seen_seeds for voter in lasting)
-        return sum(lasting.values()) + 1 >= self.expected and 2 * seeds + wins_ties > self.seeds
+        seeds = [counts for voter, counts in lasting.items() if voter in self._seen_seeds]
+        # a worker only takes itself out of the seeds, or a minority of the voters could win
+        is_majority = 2 * (1 + seeds.count(True)) + wins_ties > self.seeds - seeds.count(False)
+        return sum(lasting.values()) + 1 >= self.expected and is_majority
 
     def _has_granted(self, now: float) -> bool:
         # a silent candidate may have won, and be busy with the joiners

@@ -42,6 +42,16 @@ def test_listed_workers_do_not_stand_in_for_the_expected_voters(expected):
     VirtualNetwork().run(main)
 
 
+@pytest.mark.parametrize(("voters", "is_elected"), [(3, False), (4, True)])
+def test_listed_workers_do_not_make_a_minority_of_seven_voters_a_majority(voters, is_elected):
+    election = BootstrapElection(at(0), 3, Settings.lan())
+    election.is_seed, election.seeds = True, 9
+    for number in (7, 8, *range(1, voters)):
+        election.on_seen(at(number), True, 0.0)
+        has_won = election.on_granted(at(number), 0.0, 0.0, is_expected=number < 7)
+    assert has_won == is_elected
+
+
 def test_a_candidate_finds_the_expected_voters_behind_a_crowd_of_workers():
     async def main(network):
         hosts, started = [network.address() for _ in range(25)], set()
