@@ -173,6 +173,9 @@ class JoinAttempt:
             self._asking.cancel(endpoint)
             self._restart_wait(now)
             self._last_problem = Reason(f"seed {endpoint} cannot be reached", Cause.SEED_ABSENT)
+            if not refused and self._pacing.waits_at(endpoint, now):
+                # it may be starved, and tells only those that have asked. A second connection gets more time
+                self._send_request(endpoint, 0, waits=True)
             self._ask_next_now(now, self._pacing.wait_after_failure(endpoint, now))
         if endpoint == self._relay:
             self._relay, self._phase = None, self._asking
@@ -523,12 +526,14 @@ class JoinAttempt:
             self._outbox.put(Discover())
         for _ in range(len(asking.round) if is_calling or is_candidate else 1):
             contacts.answers.on_asked(seed := asking.ask_next(now))
-            to_seed = self._is_first_join and seed in contacts.next_seeds
-            request = self.founding.create_request(self.member.node_id, asking.attempt, to_seed=to_seed)
-            request.expected_cluster_id = self._cluster_id
-            request.candidate, request.waits = is_candidate, waits
-            self._outbox.send(seed, request)
+            self._send_request(seed, asking.attempt, waits=waits, is_candidate=is_candidate)
         self._schedule(now + pacing.wait_for_seed(asking, seed, now), now)
+
+    def _send_request(self, peer: Endpoint, attempt: int, *, waits: bool, is_candidate: bool = False) -> None:
+        to_seed = self._is_first_join and peer in self._contacts.next_seeds
+        request = self.founding.create_request(self.member.node_id, attempt, to_seed=to_seed)
+        request.expected_cluster_id, request.candidate, request.waits = self._cluster_id, is_candidate, waits
+        self._outbox.send(peer, request)
 
     def _has_searched(self, now: float) -> bool:
         """Return whether all peers were asked for long enough, and any former cluster has ended."""

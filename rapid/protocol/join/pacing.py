@@ -26,7 +26,6 @@ from rapid.protocol.context import Context
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import Contacts
 from rapid.protocol.join.phases import Asked, Asking
-from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.join.timeouts import wait_in_crowd
 from rapid.protocol.messages import JoinReply, JoinRequest
 
@@ -37,9 +36,7 @@ ROUND = 3
 FIRST_WAIT, BACKOFF_FACTOR, MAX_SEED_WAIT = 0.25, 4, 4
 """The wait for one seed of a short list. At a client, it grows with each unanswered request."""
 WAIT_PER_LAG = 100
-"""Timers that fire late show a crowded machine, on which an answer takes about this many times as long."""
-WAIT_PER_REFUSAL = 20
-"""So does a slow refusal by the first seed, which then gets this many times as long to start and call."""
+"""A late timer or a slow refusal shows a crowded machine, on which an answer takes so many times as long."""
 FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
 """If more than ``FEW_SEEDS`` seeds all seem dead, they share a wait of ``SWEEP``. Each gets at least
 ``SHORTEST_WAIT``."""
@@ -132,13 +129,16 @@ class Pacing:
         """Return whether to wait at the member that a reply names. If that fails, its sender comes next."""
         if (member := reply.referral) is None or member not in self._places or not self.is_waiting(now):
             return False
-        is_tried = member == self._referral or self._contacts.answers.get(member) is Answer.SILENT
-        if is_tried or asking.awaits(member):
+        if member == self._referral or asking.awaits(member):
             return False
         self._caller = self._referral = member
         self.postpone(now)
         asking.round.put_first(reply.sender)
         return True
+
+    def waits_at(self, seed: Endpoint, now: float) -> bool:
+        """Return whether this is the seed to wait at."""
+        return self.is_waiting(now) and seed == self._first
 
     def postpone(self, until: float) -> None:
         """Count the silence of the earlier seeds only from this time."""
@@ -181,7 +181,7 @@ class Pacing:
     def wait_for_seed(self, asking: Asking, seed: Endpoint, now: float) -> float:
         """Return the wait for the seed that is being asked. A round waits longer for its last."""
         self.extend_wait(asking, now)
-        if self.is_waiting(now) and seed == self._first:
+        if self.waits_at(seed, now):
             self._unanswered = {seed: self._unanswered.get(seed, now)}
             return min(self._patience, self._turn - now)
         if self.is_waiting(now):
@@ -236,7 +236,7 @@ class Pacing:
     def wait_after_failure(self, seed: Endpoint, now: float) -> float:
         """Return the pause before the next seed. On a crowded machine, the first may be about to start."""
         self._wait, took = FIRST_WAIT, now - self._unanswered.pop(seed, now)
-        return WAIT_PER_REFUSAL * took if self.is_waiting(now) else 0.0
+        return WAIT_PER_LAG * took if self.is_waiting(now) else 0.0
 
     def reset_silence(self) -> None:
         """Wait the full time for each seed again."""

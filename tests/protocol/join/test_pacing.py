@@ -97,8 +97,20 @@ def test_the_wait_for_a_slow_caller_counts_as_a_wait_for_the_crowd_but_not_that_
     assert joiner.attempt.waits_since == 10.0 - 1.5
 
 
-@pytest.mark.parametrize(("took", "asks_at"), [(0.001, 0.021), (0.5, 38 / 32 * WAIT)])
+@pytest.mark.parametrize(("took", "asks_at"), [(0.001, 0.101), (0.5, 38 / 32 * WAIT)])
 def test_only_a_slow_refusal_keeps_a_joiner_waiting_for_the_first_seed(took, asks_at):
     joiner = behind_nine()
     joiner.attempt.unreachable(at(2), took, refused=True)
     assert joiner.next_request()[:2] == (pytest.approx(asks_at), at(11))
+
+
+def test_a_request_to_the_first_seed_is_repeated_once_when_its_connection_times_out():
+    joiner = behind_nine()
+    for now in (1.0, 1.1):
+        joiner.attempt.unreachable(at(2), now)
+    assert [to for to, _ in joiner.sent()] == [at(2)]
+    _, neighbour, request = joiner.next_request()
+    joiner.attempt.on_replied(
+        JoinReply(neighbour, OUTSIDE, None, 0, attempt=request.attempt, referral=at(2)), 2.5
+    )
+    assert (neighbour, *joiner.next_request()[:2]) == (at(11), 2.5, at(2))
