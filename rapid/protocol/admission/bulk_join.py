@@ -115,7 +115,7 @@ class BulkJoin:
         return waits
 
     def refer(self, request: JoinRequest) -> Endpoint | None:
-        """Name the crowd of this joining seed to a process that waits here, and would miss their view."""
+        """Return the peer whose crowd this seed is in. A joiner that stays here would miss their view."""
         gathers_at = self._attempt.gathers_at if self._attempt is not None and request.waits else None
         return None if gathers_at == request.sender else gathers_at
 

@@ -61,7 +61,7 @@ class BootstrapElection:
             self._abstaining.discard(request.sender)
 
     def defer_to(self, process: Endpoint, now: float) -> None:
-        """Record that a seed may be about to found a cluster, so that a higher one is no candidate."""
+        """Renew a seed's last request time. This process is no candidate while a lower seed's is recent."""
         if process in self._seen_seeds:
             self._seen_seeds[process] = now
 

@@ -369,7 +369,7 @@ class JoinAttempt:
 
     def _follow(self, reply: JoinReply, asked: Asked | None, now: float) -> Outcome | None:
         """Act on the status of another process' reply."""
-        if reply.referral and self._target is None and self._pacing.is_referred(self._asking, reply, now):
+        if reply.referral and self._target is None and self._pacing.try_referral(self._asking, reply, now):
             self._ask_first(reply.referral, now)
         elif reply.status in ADMITTING and reply.cluster_id:
             if self._is_behind(reply) or self._try_postpone(asked, reply.cluster_id):

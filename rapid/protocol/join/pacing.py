@@ -125,8 +125,8 @@ class Pacing:
         self._caller, self._called_at = seed, now
         return True
 
-    def is_referred(self, asking: Asking, reply: JoinReply, now: float) -> bool:
-        """Return whether to wait at the member that a reply names. If that fails, its sender comes next."""
+    def try_referral(self, asking: Asking, reply: JoinReply, now: float) -> bool:
+        """Wait at the peer that a reply names, and then at its sender. Return False to ignore the name."""
         if (member := reply.referral) is None or member not in self._places or not self.is_waiting(now):
             return False
         if member == self._referral or asking.awaits(member):

@@ -102,7 +102,7 @@ class Witness:
         self._accounted_at: dict[Endpoint, float] = {}
         """When each address last answered, or refused a connection."""
         self._young: dict[Endpoint, float] = {}
-        """When each address was last closed or unlisted, while its process cannot be ready for a census."""
+        """When each address was last closed or unlisted. Its process can take no census for one ``wait``."""
         self._crashed: frozenset[Endpoint] = frozenset()
         self._aliases: set[Endpoint] = set()
         """The other listed addresses at which this process has answered itself."""

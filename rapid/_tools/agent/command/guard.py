@@ -192,7 +192,7 @@ def _spawn(
 
     def prepare() -> None:
         prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
-        with suppress(OSError):  # a sandbox may lack these; the member then kills the group
+        with suppress(OSError):  # before the exec, because the guard may be killed at any time
             fcntl.fcntl(tripwire, fcntl.F_SETOWN, -os.getpid())
             fcntl.fcntl(tripwire, fcntl.F_SETSIG, signal.SIGKILL)
             fcntl.fcntl(tripwire, fcntl.F_SETFL, os.O_ASYNC)
