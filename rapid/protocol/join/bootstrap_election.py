@@ -61,7 +61,7 @@ class BootstrapElection:
             self._abstaining.discard(request.sender)
 
     def defer_to(self, process: Endpoint, now: float) -> None:
-        """Renew a seed's last request time. This process is no candidate while a lower seed's is recent."""
+        """Record that a seed has just asked. A recent request of a lower seed blocks this candidacy."""
         if process in self._seen_seeds:
             self._seen_seeds[process] = now
 
