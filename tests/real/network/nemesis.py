@@ -30,8 +30,9 @@ ORDINARY_ENDS = {0, worker.GAVE_UP, -signal.SIGKILL, -signal.SIGTERM}
 class Nemesis:
     program = worker.__file__
 
-    def __init__(self, setup, seed, network, workers, source):
+    def __init__(self, setup, seed, network, workers, source, listed=None):
         self._setup = setup
+        self._listed = listed or SEEDS[setup]
         self._random = Random(f"{setup} {seed}")
         self._network = network
         self._hosts = range(len(network.hosts))
@@ -166,7 +167,7 @@ class Nemesis:
 
     def _start(self, host):
         addresses = [f"{each.address}:{PORT}" for each in self._network.hosts]
-        options = {"listen": addresses[host], "seeds": addresses[: SEEDS[self._setup]]}
+        options = {"listen": addresses[host], "seeds": addresses[: self._listed]}
         if self._setup == "state":
             options["state"] = str(self._workers.folder / f"state-{host}.sqlite")
         self._workers.start(host, options, self._source, self._network.hosts[host].command, self.program)

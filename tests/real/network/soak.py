@@ -113,12 +113,12 @@ def find_problems(entries):
                 yield f"{process} grew from {early} to {late:g} {name}"
 
 
-def run(seed, seconds, folder):
+def run(seed, seconds, folder, listed):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     os.environ["RAPID_SECRET"] = secrets.token_urlsafe(32)
     with Network(len(HOSTS)) as network, SoakWorkers(folder) as workers:
         workers.record("setup", name="state", seed=seed)
-        Soak("state", seed, network, workers, ROOT).run(seconds)
+        Soak("state", seed, network, workers, ROOT, listed).run(seconds)
         if not workers.wait(LONGEST_DAMPING + RECOVERY, workers.agree):
             workers.record("apart")
         workers.record("end")
@@ -129,6 +129,7 @@ def main():
     add = parser.add_argument
     add("--seconds", type=float, default=7200, help="how long the faults last (default: 7200)")
     add("--seed", type=int, default=Random().randrange(10**6), help="of the faults (default: a new one)")
+    add("--list-all", action="store_true", help="give every member as a seed, not only three")
     add("--judge", type=Path, metavar="FOLDER", help="only judge the logs of an earlier run")
     options = parser.parse_args()
     folder = options.judge
@@ -137,7 +138,7 @@ def main():
             parser.error(f"cannot create a network: {reason}")
         folder = ROOT / "build" / "soak" / f"{time.strftime('%Y%m%d-%H%M%S')}-{options.seed}"
         print(f"seed {options.seed}, {options.seconds:g} s, logs in {folder}", flush=True)
-        run(options.seed, options.seconds, folder)
+        run(options.seed, options.seconds, folder, len(HOSTS) if options.list_all else None)
     return 0 if report(folder, find_problems) else 1
 
 
