@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import IO
 
 from rapid._base.concurrency.green import find_subprocess
-from rapid._base.system.paths import locate
+from rapid._base.system.paths import get_directory, locate
 from rapid._base.system.processes import kill_group, prepare_command
 from rapid._member.runtime.seeds import start_directory
 from rapid._member.transport.daemon_thread import on_daemon_thread
@@ -23,9 +23,26 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
 
     Raises OSError when it cannot start, fails, prints more than ``limit`` bytes or exceeds ``seconds``. In
     the last two cases, and on cancellation, the program is killed with its process group.
+
+    After ``os.chdir``, it runs in the directory of the member's start, and if it fails there, in the new one.
     """
+    directory = start_directory.get()
+    if directory == get_directory() or locate(".", directory) == ".":
+        return await _run(arguments, seconds, limit)
+    try:
+        return await _run(arguments, seconds, limit, directory)
+    except TimeoutError:
+        raise
+    except OSError as first:
+        try:
+            return await _run(arguments, seconds, limit)
+        except OSError as second:
+            raise type(second)(f"in {directory}: {first}; in the current directory: {second}") from None
+
+
+async def _run(arguments: Sequence[str], seconds: float, limit: int, cwd: str | None = None) -> bytes:
     # threads, because asyncio's subprocesses depend on the application's event loop policy
-    process = _start(arguments)
+    process = _start(arguments, cwd)
 
     def read_output() -> bytes:
         assert process.stdout is not None, "it is a pipe"
@@ -51,9 +68,8 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
     return output
 
 
-def _start(arguments: Sequence[str]) -> subprocess.Popen[bytes]:
+def _start(arguments: Sequence[str], cwd: str | None) -> subprocess.Popen[bytes]:
     command, pipe = prepare_command(arguments), subprocess.PIPE
-    cwd = None if (found := locate(".", start_directory.get())) == "." else found
     try:
         start: type[subprocess.Popen[bytes]] = find_subprocess().Popen
         return start(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, process_group=0, cwd=cwd)

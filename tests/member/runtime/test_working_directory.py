@@ -49,7 +49,8 @@ async def test_certificates_are_those_of_the_directory_at_the_start(home, tmp_pa
         assert await count_members(seeds=[member.endpoint], tls=tls) == 2
 
 
-@pytest.mark.parametrize(("kind", "folder"), [("file", "home"), ("command", "home"), ("file", ".")])
+@pytest.mark.parametrize("folder", ["home", "."])
+@pytest.mark.parametrize("kind", PROVIDERS)
 async def test_seeds_that_appear_later_are_read(home, tmp_path, monkeypatch, kind, folder):
     provider, asked = PROVIDERS[kind](), asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -76,6 +77,26 @@ async def test_members_that_share_a_provider_each_use_their_own_directory(home, 
         async with rapid.Cluster(ANY_PORT) as seed:
             (folder / "seeds.txt").write_text(str(seed.endpoint))
             assert await count_members(seeds=provider) == 2
+
+
+async def test_a_command_that_fails_in_both_directories_reports_both_errors(home, tmp_path, monkeypatch):
+    (home / "reason").write_text("expired-token")
+    (tmp_path / "reason").write_text("no-account")
+    provider = discovery.command([sys.executable, "-c", "raise SystemExit(open('reason').read())"])
+    errors = []
+
+    async def provide():
+        monkeypatch.chdir(tmp_path)
+        try:
+            return await provider()
+        except OSError as error:
+            errors.append(str(error))
+            return [seed.endpoint]
+
+    async with rapid.Cluster(ANY_PORT) as seed:
+        await count_members(seeds=provide)
+    assert "expired-token" in errors[0]
+    assert "no-account" in errors[0]
 
 
 @pytest.mark.linux
