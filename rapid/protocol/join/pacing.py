@@ -11,6 +11,8 @@ did that with a long list, every process would connect to every other. So at a f
 4. The first seed calls at once, and any other when no earlier seed has asked it for a while. As each waiting
    seed asks the next running one, only the earliest takes over.
 5. A seed that is in a crowd refers those that wait at it there, so that one view admits them all.
+6. A candidate with an older list counts only the new seeds that ask it. So in an election, a seed that nobody
+   calls *searches* the front of the list, a little further each time.
 
 docs/internals/design.md, "Who waits for whom", says what ends each wait. The constants count in
 ``join_attempt_timeout``.
@@ -57,7 +59,9 @@ class Pacing:
         """A random fraction, which keeps clients apart. They all have the last rank."""
         self._caller: Endpoint | None = None
         self._referral: Endpoint | None = None
-        self._called_at = self._quiet_from = -inf
+        self._called_at = self._quiet_from = self._searched_at = -inf
+        self._search_depth = 0
+        """The answers of so many seeds at the front do not end a round."""
         self._last_heard: Endpoint | None = None
         self._wait = FIRST_WAIT
         self._silent_since = inf
@@ -106,7 +110,7 @@ class Pacing:
             return
         if not self.is_long:  # or all ranks would be overdue when a list first fills
             self.postpone(now)
-            self._draw = self._context.rng.random()
+            self._draw, self._searched_at = self._context.rng.random(), now
         order, self._rank = self._contacts.rank_seeds(by_address=self._is_electing)
         self._places = {seed: place for place, seed in enumerate(order)}
         self._expect_crowd(len(order))
@@ -122,7 +126,7 @@ class Pacing:
         self.postpone(now + interval)
         if request.waits or (now < self._called_at + interval and place > self._places[self._first]):
             return False
-        self._caller, self._called_at = seed, now
+        self._caller, self._called_at, self._search_depth = seed, now, 0
         return True
 
     def try_referral(self, asking: Asking, reply: JoinReply, now: float) -> bool:
@@ -147,15 +151,19 @@ class Pacing:
     def order(self, peers: Sequence[Endpoint], now: float) -> list[Endpoint]:
         """Return the peers in the order in which the next round asks them."""
         if self.is_waiting(now):
-            return [*(peer for peer in peers if peer not in self._places), *self._order_long_list()]
+            return [*(peer for peer in peers if peer not in self._places), *self._order_long_list(now)]
         if self.is_client and self._is_electing:  # the candidate counts the processes that ask it
             return sorted(peers)
         if self.is_client and len(peers) > 1:  # so that the seeds share the joiners
             return _rotate(peers, self._context.rng.randrange(len(peers)))
         return list(peers)
 
-    def _order_long_list(self) -> list[Endpoint]:
+    def _order_long_list(self, now: float) -> list[Endpoint]:
         order, is_client = list(self._places), self.is_client
+        search_at = max(self._called_at, self._searched_at) + ROUND * self._timeout + 2 * self._patience
+        if self._is_electing and not is_client and now > search_at:
+            self._searched_at, self._search_depth = now, self._search_depth + FEW_SEEDS
+            return order
         following = _rotate(order, int(self._draw * len(order)) if is_client else self._rank)
         if self._last_heard == self._first or (is_client and self._last_heard is None):
             return following
@@ -196,6 +204,8 @@ class Pacing:
         seed, wait = reply.sender, wait_in_crowd(self._context.settings, 0.0, reply.crowd)
         if self.is_waiting(now):  # the next seed must hear from this process before its turn
             if asked is not None:
+                if self._places.get(asked.seed, inf) < self._search_depth:
+                    return 0.0
                 asking.round.cut_short()
             return min(max(wait, self._patience / 2), self._patience, self._turn - now)
         if asked is not None:

@@ -66,6 +66,23 @@ def test_a_candidate_finds_the_expected_voters_behind_a_crowd_of_workers():
     VirtualNetwork(seed=1).run(main)
 
 
+@pytest.mark.parametrize(("down", "workers", "delay"), [(0, 0, 8), (1, 0, 0), (0, 1, 8), (0, 7, 0)])
+def test_seeds_that_the_candidate_does_not_list_take_part_in_its_election(down, workers, delay):
+    """The host file has grown, but only on the new hosts. The lowest hosts may be down, or be workers."""
+
+    async def main(network):
+        hosts, started = sorted((network.address() for _ in range(22)), key=rapid.Endpoint.parse), set()
+        old, new, expected = hosts[:18], hosts[18:], len(hosts) - down
+        launch(network, started, new, seeds=hosts, bootstrap_expect=expected)
+        await asyncio.sleep(delay)
+        launch(network, started, old[:workers], seeds=old, bootstrap_expect=expected, votes=False)
+        launch(network, started, old[down + workers :], seeds=old, bootstrap_expect=expected)
+        async with asyncio.timeout(20):
+            await network.until(lambda: len(started) == expected)
+
+    VirtualNetwork(seed=1).run(main)
+
+
 def test_a_candidate_still_counts_those_that_answered_before_it_waited_for_a_silent_seed():
     election = BootstrapElection(at(0), 3, Settings.lan())
     election.is_seed, election.patience = True, 6.0
