@@ -208,6 +208,7 @@ def settle(parts: Parts, now: float) -> None:
     if not isinstance(state, Membership):
         parts.applier.cancel()
         if isinstance(state, Rejoining) and state.has_ended and state.leave is None:
+            parts.rivals.on_ended()
             found(parts, parts.replacement.advance(now), now)
         return
     if state.move is not None and state.move.failure is not None:
@@ -406,6 +407,7 @@ def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) ->
     The first seed founds it at once, and any other seed after it has asked the rest. The others move there.
     """
     context = parts.context
+    parts.rivals.on_ended()
     parts.rivals.unsettle(now)
     if parts.cluster_id is not None or state.leave is not None or state.move is not None:
         return

@@ -66,13 +66,20 @@ class Rivals:
         self._spread_at = -inf
         self._destination: Endpoint | None = None
         self._settles_at = -inf
+        self._ended: ClusterId | None = None
+
+    def on_ended(self) -> None:
+        """Record that this process's cluster has ended, so that no member left behind in it can work."""
+        assert self._context.configuration is not None, "only a cluster ends"
+        self._ended = self._context.configuration.cluster_id
 
     def on_joined(self, cluster_id: ClusterId, now: float) -> None:
         """Record that this process has joined a cluster, or founded it."""
         if (record := self._records.get(cluster_id)) is not None:
             record.reported = False
             old = self._context.configuration
-            if old is not None and old.cluster_id != cluster_id and not self._context.options.cluster_name:
+            is_named = bool(self._context.options.cluster_name)
+            if old is not None and old.cluster_id not in (cluster_id, self._ended) and not is_named:
                 # this member may have been the only link to those that stay behind
                 for address in [one for one in old.endpoints if one != self._context.me][:PROBED_AT_ONCE]:
                     self._context.probe_without_position(address)
@@ -108,7 +115,7 @@ class Rivals:
         record.seeds |= dict.fromkeys(seeds, peer)
         is_direct = bool(seeds) or self._is_related(peer, theirs.cluster_id)
         may_be_split = (is_known or now < record.named_until) and self._has_lost_seed()
-        if theirs.cluster_id == context.former_cluster and not is_direct:
+        if theirs.cluster_id == context.former_cluster != self._ended and not is_direct:
             may_be_split = True
             self._search.forget_members()
         has_reason = self._misses_seed(record) or is_direct or may_be_split
