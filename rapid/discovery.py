@@ -264,8 +264,8 @@ def command(
     and misreads an argument that has both an operator and a double quote.
 
     Args:
-        arguments: The program and its arguments. It runs in the working directory of the member's start,
-            and if it fails there after ``os.chdir``, in the current one.
+        arguments: The program and its arguments. It runs in the working directory of the member's start.
+            After ``os.chdir``, a run that fails or prints nothing is repeated in the current directory.
         port: The port for hosts that are printed without one.
         timeout: Seconds after which the program is killed, together with its children.
 

@@ -24,13 +24,13 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
     Raises OSError when it cannot start, fails, prints more than ``limit`` bytes or exceeds ``seconds``. In
     the last two cases, and on cancellation, the program is killed with its process group.
 
-    After ``os.chdir``, it runs in the directory of the member's start, and if it fails there, in the new one.
+    After ``os.chdir``, it runs in the directory of the member's start, then if necessary in the new one.
     """
     directory = start_directory.get()
     if directory == get_directory() or locate(".", directory) == ".":
         return await _run(arguments, seconds, limit)
     try:
-        return await _run(arguments, seconds, limit, directory)
+        output = await _run(arguments, seconds, limit, directory)
     except TimeoutError:
         raise
     except OSError as first:
@@ -38,6 +38,10 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
             return await _run(arguments, seconds, limit)
         except OSError as second:
             raise type(second)(f"in {directory}: {first}; in the current directory: {second}") from None
+    if not output.strip():  # a pipeline succeeds although its file is missing
+        with suppress(OSError):  # the list may really be empty
+            return await _run(arguments, seconds, limit)
+    return output
 
 
 async def _run(arguments: Sequence[str], seconds: float, limit: int, cwd: str | None = None) -> bytes:

@@ -15,6 +15,10 @@ SETTINGS = rapid.Settings(join_timeout=15)
 PROVIDERS = {
     "file": lambda: discovery.file("seeds.txt"),
     "command": lambda: discovery.command([sys.executable, "-c", "print(open('seeds.txt').read())"]),
+    # like `cat seeds.txt | sort`, it succeeds without the file
+    "pipeline": lambda: discovery.command(
+        [sys.executable, "-c", "import glob; print(*(open(one).read() for one in glob.glob('seeds.txt')))"]
+    ),
 }
 
 
