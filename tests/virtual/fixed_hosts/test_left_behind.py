@@ -50,3 +50,34 @@ async def test_workers_that_have_lost_their_seed_stay_stopped(network, listed, l
         assert owners.isdisjoint(workers)
     assert len(owners) == 1
     assert all("cluster_name" in network.status(worker).reason for worker in workers)
+
+
+@virtual
+async def test_a_member_left_behind_in_an_ended_cluster_does_not_interrupt_the_next(network):
+    seed, other, survivor, sleeper = hosts = [network.address() for _ in range(4)]
+    tokens = []
+
+    async def job(token):
+        tokens.append(token)
+        await asyncio.Event().wait()
+
+    async def program(address):
+        async with rapid.Cluster(address, seeds=[seed]) as one, rapid.singleton(one, job, exclusive=True):
+            await asyncio.Event().wait()
+
+    def has_joined(address):
+        return (status := network.status(address)) is not None and status.view is not None
+
+    for address in hosts:
+        network.launch(program, address)
+        await network.until(lambda address=address: has_joined(address))
+    await asyncio.sleep(10)
+    with network.suspend(sleeper):
+        await network.crash(seed, other)
+        for address in (seed, other):
+            network.launch(program, address)
+        await network.until(lambda: len(tokens) == 2 and network.status(survivor).view.size == 3)
+        await asyncio.sleep(10)
+        network.cut(sleeper, seed)  # so only the survivor can link the two clusters
+    await asyncio.sleep(20)
+    assert len(tokens) == 2
