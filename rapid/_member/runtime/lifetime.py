@@ -164,6 +164,8 @@ class Lifetime:
                 self._services.attach(run)
                 if self._options.leave_at_sigterm and not run.environment.is_virtual:
                     sigterm.register(run)
+                if self._has_own_loop:
+                    run.guard_answers()
                 bound = run.bind(self._listen, self._advertise)
                 if self._services.is_closing:  # by another thread, which has not seen the run yet
                     raise StateError("the member was closed before it listened")

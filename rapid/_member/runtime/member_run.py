@@ -148,6 +148,10 @@ class MemberRun:
         self._checker: SelfChecker | None = None
         self.farewells = Farewells(self.call)
 
+    def guard_answers(self) -> None:
+        """Have the calling event loop yield the GIL to the library's thread when that thread is overdue."""
+        self._driver.stalls.guard_answers()
+
     def guard_renewals(self) -> None:
         """Have the calling event loop yield the GIL to the library's thread whenever a renewal is overdue."""
         self._driver.stalls.guard_renewals(self.lease)

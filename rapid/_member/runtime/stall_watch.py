@@ -184,6 +184,11 @@ class StallWatch:
         since = max(monotonic() - within, self._began_at)
         return [stall for stall in map(Stall._make, gil.meter.stalls.copy()) if stall.ended_at > since]
 
+    def guard_answers(self) -> None:
+        """Have the calling event loop yield the GIL to the library's thread when that thread is overdue."""
+        if self._gil is not None and self._shares_gil:
+            self._gil.guard(asyncio.get_running_loop())
+
     def guard_renewals(self, lease: LeaseClient) -> None:
         """Have the calling event loop yield the GIL to the library's thread whenever a renewal is overdue.
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import sys
+from contextvars import Context
 from functools import cache
 from math import inf
 from types import ModuleType
@@ -27,6 +29,8 @@ OVERDUE = 0.02
 """Seconds by which the library's thread must be late before another thread yields the GIL to it."""
 STEP_ASIDE, ATTEMPTS = 0.001, 5
 """The seconds for which another thread then sleeps to release the GIL, and the most times that it does."""
+LOOK_EVERY = 0.5
+"""Seconds between two checks by an event loop of the application whether the library's thread is overdue."""
 
 
 @cache
@@ -53,6 +57,8 @@ class GilSelector(selectors.DefaultSelector):
         self.starvations = 0
         self.signals = WeakSet[socket.socket]()
         """The sockets through which gRPC and other threads wake the loop."""
+        self.guarded = WeakSet[asyncio.AbstractEventLoop]()
+        """The application's event loops that step aside for this thread."""
         self._due = inf
         """When the thread should have taken its next reading."""
         self._review_at = inf
@@ -136,6 +142,22 @@ class GilSelector(selectors.DefaultSelector):
             if monotonic() < self._due + OVERDUE:
                 return
             sleep(STEP_ASIDE)
+
+    def guard(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Have the calling event loop step aside regularly, until the last member has ended.
+
+        The library's thread needs the GIL to notice a starvation, and a busy loop can withhold it for good.
+        """
+        if loop not in self.guarded:
+            self.guarded.add(loop)
+            loop.call_later(LOOK_EVERY, self._look, loop, monotonic(), context=Context())
+
+    def _look(self, loop: asyncio.AbstractEventLoop, began: float) -> None:
+        self.guarded.discard(loop)
+        # a test's loop that skips idle time would spin on an endless timer
+        if self.members and monotonic() - began > LOOK_EVERY / 2:
+            self.step_aside()
+            self.guard(loop)
 
     def _starve(self, now: float) -> None:
         if not self.is_starved:

@@ -3,6 +3,8 @@
 import asyncio
 import ctypes
 import sys
+import threading
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -208,3 +210,44 @@ def test_share_gil_must_be_a_bool():
     with pytest.raises(rapid.SettingsError) as raised:
         Cluster(ANY, share_gil="no")
     assert raised.value.field == "share_gil"
+
+
+@pytest.mark.parametrize("members", [1, 3])
+async def test_the_loop_of_members_without_a_lease_yields_the_gil_when_the_library_is_late(
+    monkeypatch, members
+):
+    """Until the library's thread has had the GIL once, it cannot even notice that it is starved."""
+    loop, looks, slept, resume = asyncio.get_running_loop(), [], [], threading.Event()
+    call_later = loop.call_later
+
+    def record(delay, function, *arguments, **options):
+        handle = call_later(delay, function, *arguments, **options)
+        if isinstance(getattr(function, "__self__", None), selector.GilSelector):
+            looks.append(handle)
+        return handle
+
+    monkeypatch.setattr(loop, "call_later", record)
+    monkeypatch.setattr(selector, "sleep", lambda _: slept.append(threading.current_thread()))
+    for _ in range(2):  # the second time after the last member has ended
+        async with AsyncExitStack() as stack:
+            clusters = [await stack.enter_async_context(Cluster(ANY)) for _ in range(members)]
+            gil = clusters[0]._run._driver._loop.gil
+            stack.callback(resume.set)
+            resume.clear()
+            slept.clear()
+            clusters[0]._run.call(resume.wait)
+            await until(lambda: threading.current_thread() in slept)
+            assert sum(look.when() > loop.time() for look in looks) <= 1, "one timer serves all members"
+        await until(lambda gil=gil: loop not in gil.guarded)
+
+
+async def test_a_loop_whose_clock_skips_idle_time_is_not_kept_busy(monkeypatch):
+    loop = asyncio.get_running_loop()
+    monkeypatch.setattr(selector, "LOOK_EVERY", 3600.0)
+    async with Cluster(ANY) as cluster:
+        guarded, read_clock = cluster._run._driver._loop.gil.guarded, loop.time
+        assert loop in guarded
+        with monkeypatch.context() as patch:
+            patch.setattr(loop, "time", lambda: read_clock() + 3600.0)
+            await asyncio.sleep(0.001)  # a timer that is due after the guard's
+        assert loop not in guarded
