@@ -20,7 +20,7 @@ from rapid._tools.bench.results import FAULTS
 OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
-RELEASES = ("rapid-0.10.0", "rapid-0.9.0")
+RELEASES = ("rapid-0.11.0", "rapid-0.10.0")
 """The last release comes first."""
 ONE_SEED, RECOMMENDED = Joining(), Joining(3, encrypt=True)
 VOTERS = (0, 5)

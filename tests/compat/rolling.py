@@ -274,6 +274,7 @@ UPGRADES = {
     "0.8.0": ProtectedUpgrade,
     "0.9.0": ProtectedUpgrade,
     "0.10.0": ProtectedUpgrade,
+    "0.11.0": ProtectedUpgrade,
 }
 """The check for each release. 0.0.1 has no exclusive work; see ``first_release.py``."""
 REPEATED = dict(pairwise(list(UPGRADES)[1:]))

@@ -176,6 +176,7 @@ PEERS = (
     Peer("rapid-0.8.0", "0.8.0", "release-0.8.0", gives_up=True),
     Peer("rapid-0.9.0", "0.9.0", "release-0.9.0", gives_up=True),
     Peer("rapid-0.10.0", "0.10.0", "release-0.10.0", gives_up=True),
+    Peer("rapid-0.11.0", "0.11.0", "release-0.11.0", gives_up=True),
 )
 
 
