@@ -92,6 +92,8 @@ def find_long(items, *, with_list):
 
 
 def part_of(item):
+    if item.get_closest_marker("slow"):
+        return REAL
     if covers(SECTIONS["project"], item.nodeid):
         return PROJECT
     if covers(SECTIONS["tools"], item.nodeid):
