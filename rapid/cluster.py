@@ -539,10 +539,10 @@ class Cluster(Lifetime):
         count as futures. A call waits up to 3 s for the previous future of its member, or of ``batch``, and
         for other futures only during the first 3 s of a backlog.
 
-        Every join and every removal is reported, in order, however slow the futures are. Late views are
-        merged where that hides neither, so futures delay a call by less than 10 s. If members come and go
-        faster than the futures end, the delay grows instead, and the library warns. Calls that fall more than
-        1,024 changes behind skip to the newest view, and miss the members that came and went meanwhile.
+        Every join and every removal is reported, in order for each address, however slow the futures are.
+        Late views are merged, so futures delay a call by less than 10 s. Only short-lived members, which are
+        removed before their join is reported, can lengthen that delay; the library then warns. Calls that
+        fall more than 1,024 changes behind skip to the newest view, and miss such members.
 
         Closing this member stops the callbacks without calling ``removed``. A running callback gets one
         second to finish.

@@ -37,7 +37,7 @@ class ReturnedFutures:
     A future is *settled* when it is done, or after ``FUTURE_GRACE``. A call is *due* while it waits its turn.
 
     A call waits until the previous future of its member, or of ``batch``, has settled. These waits add up
-    only while members come and go, because ``Lag.catch_up`` merges other late views.
+    only for short-lived members, because ``Lag.catch_up`` merges other late views.
 
     Programs also rely on short futures of different members running one at a time. So a call waits for any
     future until the waits total ``FUTURE_GRACE``, unless its callback has an overdue future or a removal is

@@ -52,22 +52,22 @@ class Lag:
         if before is None or not (may_merge and delay > MERGE_AFTER):
             return change
         first = change.view.since(before) if isinstance(change, ViewGap) else change
-        joined, removed = first.joined, first.removed
+        joined, removed = dict.fromkeys(member.endpoint for member in first.joined), first.removed
         with self._feed.lock:
             while (later := self._reader.peek()) is not None:
                 later = later.view.since(self.view) if isinstance(later, ViewGap) else later
-                # a change reports its removals first, so a removal after a join has to begin the next one
-                is_out_of_order = joined and isinstance(later, ViewChange) and later.removed
-                if is_out_of_order or self._reader.take() is None:
+                gone = later.removed if isinstance(later, ViewChange) else ()
+                # a change reports its removals first, so the removal of its own joiner begins the next one
+                if any(one.endpoint in joined for one in gone) or self._reader.take() is None:
                     break
                 if isinstance(later, ViewChange):
-                    self.view, joined, removed = later.view, joined + later.joined, removed + later.removed
+                    self.view, removed = later.view, removed + later.removed
+                    joined |= dict.fromkeys(member.endpoint for member in later.joined)
         if self.view is change.view:
             return change
         self._warn(delay, "watch reports the waiting views as one; to get each, await the future yourself")
         newest = {member.endpoint: member for member in self.view.members}
-        joined = tuple(newest[member.endpoint] for member in joined)
-        return replace(self.view.since(before), joined=joined, removed=removed)
+        return replace(self.view.since(before), joined=tuple(newest[at] for at in joined), removed=removed)
 
     def _warn(self, seconds: float, remedy: str) -> None:
         if remedy not in self._advised:

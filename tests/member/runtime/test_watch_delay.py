@@ -5,6 +5,7 @@ import itertools
 import random
 import threading
 from collections import defaultdict
+from operator import itemgetter
 
 import pytest
 
@@ -18,7 +19,8 @@ LONG = (3.5, 8.0, 1000.0)
 
 
 def list_events(change):
-    return [(kind, one.node_id) for kind in ("removed", "joined") for one in getattr(change, kind)]
+    kinds = "removed", "joined"
+    return [(one.endpoint, kind, one.node_id) for kind in kinds for one in getattr(change, kind)]
 
 
 def count_late_warnings(network):
@@ -88,7 +90,7 @@ async def test_futures_of_any_duration_keep_order_and_pace(network, durations, c
         await asyncio.sleep(chance.choice((0, 0, 0.1, 0.5, 2)))
     await asyncio.sleep(60)
 
-    assert reported == happened
+    assert sorted(reported, key=itemgetter(0)) == sorted(happened, key=itemgetter(0))  # a stable sort
     assert (set(pool.values()), watcher.stats["callbacks_failed"]) == (set(watcher.view.members), 0)
     delay = max(next(at for seen, at in calls if seen >= view) - since for view, since in arrivals.items())
     assert delay < 10 or churn != "rare"
@@ -96,6 +98,28 @@ async def test_futures_of_any_duration_keep_order_and_pace(network, durations, c
     for futures in begun.values():
         for (start, seconds), (following, _) in itertools.pairwise(futures):
             assert following - start > min(seconds, 3) - 0.001
+
+
+@pytest.mark.parametrize("callbacks", ["batch", "joined removed", "joined removed batch"])
+@pytest.mark.parametrize("keeps_address", [False, True])
+@virtual
+async def test_slow_futures_keep_up_with_a_rolling_restart(network, callbacks, keeps_address):
+    (watcher, *replicas), left_at, delays = await network.start(11), {}, {}
+
+    def write(*removed):
+        delays.update((one.node_id, network.now - left_at[one.node_id]) for one in removed)
+        return asyncio.gather(asyncio.sleep(2))
+
+    known = {"joined": lambda _: write(), "removed": write, "batch": lambda change: write(*change.removed)}
+    watcher.watch(**{name: known[name] for name in callbacks.split()})
+    for replica in replicas:
+        left_at[replica.node_id] = network.now
+        await replica.leave()
+        await network.add(replica.endpoint if keeps_address else None)
+        await asyncio.sleep(0.3)
+    await asyncio.sleep(30)
+    assert delays.keys() == left_at.keys()
+    assert max(delays.values()) < 10
 
 
 @pytest.mark.parametrize("wrap", [asyncio.gather, lambda coroutine: coroutine], ids=["future", "coroutine"])
