@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sqlite3
+import weakref
 from collections.abc import Mapping, Sequence
 from logging import WARNING
 from typing import Generic, cast
@@ -79,7 +81,8 @@ class Placed(Generic[Key]):
         SettingsError: ``interval`` is not above 0, or ``path`` is the URL of another kind of database.
     """
 
-    _directory = ""  # the working directory at the first call
+    _directory = ""  # the working directory at the first call of `_user`
+    _user: tuple[weakref.ref[asyncio.AbstractEventLoop], str] | None = None
 
     def __init__(self, path: str, table: str, *, interval: Duration = 0.02) -> None:
         interval = require_seconds("interval", interval)
@@ -89,6 +92,9 @@ class Placed(Generic[Key]):
         require_location("path", self._location)
         self._table = table
         self._interval = max(interval, SERVER_INTERVAL) if is_url(self._location) else interval
+
+    def __getstate__(self) -> dict[str, object]:
+        return {name: value for name, value in vars(self).items() if name != "_user"}
 
     def __setstate__(self, state: dict[str, object]) -> None:
         vars(self).update(state)
@@ -101,9 +107,8 @@ class Placed(Generic[Key]):
         Raises:
             StateError: The database cannot be read, or has no placement of this table.
         """
-        self._directory = self._directory or get_directory()
         began, warn_after = monotonic(), WARN_AFTER
-        while isinstance(found := await asyncio.to_thread(self._read, view), str):
+        while isinstance(found := await asyncio.to_thread(self._read, view, self._locate(view)), str):
             if (waited := monotonic() - began) >= warn_after:
                 warn_after = 2 * waited
                 log.report(
@@ -116,9 +121,19 @@ class Placed(Generic[Key]):
             await asyncio.sleep(self._interval)
         return found
 
-    def _read(self, view: View) -> dict[Key, str] | str:
+    def _locate(self, view: View) -> str:
+        """Return the database's location, which a change of directory does not affect while a member runs.
+
+        Another event loop or cluster means another use of this object, which may have a directory of its own.
+        """
+        user = weakref.ref(asyncio.get_running_loop()), view.cluster_id
+        if not self._directory or (user != self._user and os.path.exists(self._location)):
+            self._user, self._directory = user, get_directory()
+        return locate(self._location, self._directory)
+
+    def _read(self, view: View, location: str) -> dict[Key, str] | str:
         """Return the placement of a view, or the reason why there is none yet."""
-        with connect(locate(self._location, self._directory), "the placement") as connection:
+        with connect(location, "the placement") as connection:
             db = adapt(connection)
             with db.reading():
                 require_format(db)

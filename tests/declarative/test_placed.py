@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import pickle
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
@@ -134,3 +135,22 @@ async def test_a_relative_path_is_found_after_a_change_of_directory(
     for folder in (tmp_path, tmp_path.parent):
         monkeypatch.chdir(folder)
         assert await placed(now) == where(db)
+
+
+@pytest.mark.parametrize(("cluster_id", "shares_loop"), [(OTHER, True), (OTHER, False), (CLUSTER, False)])
+def test_a_later_use_reads_the_database_of_its_own_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster_id: str, shares_loop: bool
+) -> None:
+    placed = Placed[tuple[str, str]]("placement.sqlite", "shards")
+    with asyncio.Runner() as first, asyncio.Runner() as second:
+        uses = (first, view(1, 1)), (first if shares_loop else second, view(1, 2, cluster_id=cluster_id))
+        for number, (runner, now) in enumerate(uses):
+            (folder := tmp_path / str(number)).mkdir()
+            monkeypatch.chdir(folder)
+            with closing(sqlite3.connect("placement.sqlite", isolation_level=None)) as db:
+                db.executescript(SCHEMA)
+                Placement(db, POLICY, columns={}).place(now.token, now)
+                assert runner.run(asyncio.wait_for(placed(now), 30)) == where(db)
+        monkeypatch.chdir(tmp_path)
+        copy = pickle.loads(pickle.dumps(placed))
+        assert runner.run(copy(now)) == runner.run(placed(now))
