@@ -49,6 +49,8 @@ GREETING_TIMEOUT = 1.0
 """Seconds that entering waits for a member that does not answer."""
 EXIT_TIMEOUT = 2.0
 """Seconds that the exit waits for listeners that make no progress, and again for its own handlers."""
+CALL_GRACE = 10.0
+"""Seconds that a normal exit waits for the handlers of calls: the default timeout of their callers."""
 WARNING_INTERVAL = 10.0
 """The minimum time in seconds between two warnings of one kind. The counters still count every event."""
 
@@ -103,7 +105,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     messages.
 
     **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
-    Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s.
+    Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s. Running
+    handlers then get 2 s to finish, but on a normal exit those of calls get 10 s.
 
     One sender's messages may share a task, so a late cancellation of that task fails the message that is then
     running.
@@ -209,6 +212,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             await self._exchange.finish(EXIT_TIMEOUT)
             self._served.close()  # first, so that no new handler starts while those that run may finish
             deadline = self._loop.time() + EXIT_TIMEOUT
+            if kind is None and self._calls and not self._services.closed:
+                await asyncio.wait(list(self._calls), timeout=CALL_GRACE)
             while (running := [*self._inbox.tasks, *self._calls]) and self._loop.time() < deadline:
                 if (await asyncio.wait(running, timeout=deadline - self._loop.time()))[1]:
                     break

@@ -3,6 +3,7 @@
 import asyncio
 import queue
 import threading
+from contextlib import suppress
 
 import pytest
 
@@ -73,3 +74,28 @@ async def test_a_handler_is_told_that_its_context_exits(network, method, seconds
     assert len(errors) == 1
     with pytest.raises(rapid.StateError, match="inside its context"):
         peers.publish(b"")
+
+
+@pytest.mark.parametrize(
+    ("work", "ending", "takes"), [(3, "normal", 3), (9, "normal", 9), (60, "normal", 10), (9, "error", 2)]
+)
+@virtual
+async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(network, work, ending, takes):
+    (caller, stopping), running = await network.start(2), asyncio.Event()
+
+    async def handle(sender, payload):
+        running.set()
+        return await asyncio.sleep(work, payload)
+
+    async with rapid.messages(caller, "topic") as peers:
+        with suppress(LookupError):
+            async with rapid.messages(stopping, "topic", handle):
+                call = asyncio.create_task(peers.call(stopping.me, b"done"))
+                await running.wait()
+                began = network.now
+                if ending == "error":
+                    raise LookupError
+        assert network.now - began == pytest.approx(takes, abs=0.1)
+        await stopping.leave()
+        (outcome,) = await asyncio.gather(call, return_exceptions=True)
+    assert outcome == b"done" if work == takes else isinstance(outcome, rapid.OutcomeUnknown)
