@@ -283,6 +283,12 @@ function drawHealth(failed) {
     advice = `${advice} Stopped, but still counted for the quorum: ${health.seats.join(", ")}.`.trim()
       + " Start each again, or run “rapid release-seat” if it will not return.";
   }
+  const voters = view.members.filter(member => member.votes);
+  const lost = voters.filter(member => failed.has(member.node_id) || health.seats?.includes(member.endpoint));
+  if (view.state === "healthy" && kind !== "bad" && lost.length && 2 * lost.length >= voters.length) {
+    [word, kind, advice] = ["No majority", "bad", `This member cannot reach ${lost.length} of ${voters.length} voters, and a removal`
+      + " needs a majority. Restart them, or repair the network."];
+  }
   if (!answered) [word, kind, advice] = ["Connecting", "wait", ""];
   if (connected === false) {
     [word, kind, advice] = ["No connection", "bad", "The member does not answer, and this is its last known view. Check that it"

@@ -163,6 +163,26 @@ async def test_reports_are_shown_as_they_arrive() -> None:
         await count(page, ".tile.reported", 1)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("size", "voters", "dead", "state"),
+    [(3, 3, [1], "Healthy"), (3, 3, [1, 2], "No majority"), (2, 2, [1], "No majority"),
+     (5, 3, [2, 3, 4], "Healthy"), (7, 3, [1, 2], "No majority")],
+)  # fmt: skip
+async def test_a_removal_is_promised_only_with_a_majority(
+    size: int, voters: int, dead: list[int], state: str
+) -> None:
+    stub = Stub()
+    stub.change(member(number, votes=number < voters) for number in range(size))
+    async with shown(stub) as page:
+        await count(page, ".tile", size)
+        for number in dead:
+            stub.alert(at(number), range(10), reason=AlertReason.REFUSED)
+        promise = f"{len(dead)} failed member" if state == "Healthy" else f"{len(dead)} of {voters} voters"
+        await contains(page, "#summary" if state == "Healthy" else "#advice", promise)
+        await text(page, "#state", state)
+
+
 async def test_the_history_says_who_joined_left_and_failed() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(12))
