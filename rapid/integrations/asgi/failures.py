@@ -86,12 +86,12 @@ class UnknownOutcomes:
                 "a sharded request got status 504",
                 path=scope["path"][:200],
                 reason=reason,
-                remedy="an endpoint that hangs, as on a row lock, outlasts the timeout; limit it with "
-                "asyncio.timeout, or its unfinished requests can block the owner's other shards. An owner "
-                "also cancels its requests when its lease lapses; if its warnings or its counter "
-                "lease_lapses show that, give it more CPU time or raise settings.lease, which also delays "
-                "failovers and a new cluster's first work; for breakpoints, see 'Debuggers' in the "
-                "manual",
+                remedy="if the owner has crashed or is cut off, another member takes over its shards. If "
+                "the owner runs and the request timed out, limit the endpoint with asyncio.timeout, or its "
+                "unfinished requests can block the owner's other shards. An owner also cancels its requests "
+                "when its lease lapses; if its warnings or its counter lease_lapses show that, give it more "
+                "CPU time or raise settings.lease, which also delays failovers and a new cluster's first "
+                "work; for breakpoints, see 'Debuggers' in the manual",
             )
 
 

@@ -265,3 +265,17 @@ async def test_a_504_after_a_lapse_of_the_lease_is_explained(network, monkeypatc
         (fields,) = (fields for event, fields in printed if event == "a sharded request got status 504")
         assert fields["path"] == path
         assert "lease" in fields["reason"] + fields["remedy"]
+
+
+@virtual
+async def test_a_504_after_a_crash_names_that_cause_first(network):
+    def add_slow(replica):
+        replica.app.get("/t/{key}/wait/long")(asyncio.Event().wait)
+
+    async with replicas(network, routes=add_slow, redirect=False) as (a, b):
+        request = asyncio.create_task(serve(a, "http", f"/t/{b.key}/wait/long", []))
+        await asyncio.sleep(0.5)
+        await network.crash(b.cluster)
+        assert (await request)[0][0]["status"] == 504
+    (fields,) = (entry.fields for entry in network.events if "status 504" in entry.event)
+    assert "crashed" in fields["remedy"].split(".")[0]
