@@ -157,7 +157,7 @@ def _plot_sizes(section: Section, cells: list[Cell], begin: str) -> Plot:
         for process in run.members():
             times, sizes = trace_sizes(process, zero, 0.0, last, joins=True)
             panel.step(times, sizes, where="post", color=color, alpha=max(0.08, nodes**-0.5), rasterized=True)
-        seen = format_number(len(run.sizes(zero) | {1}))
+        seen = format_number(len(run.sizes_while_forming(zero)))
         label = f"{cell.label}: {seen} distinct sizes" + ", failed" * (run.outcome != OK)
         legend = {label: panel.plot([], [], color=color, linewidth=3)[0]} | legend
     panel.set(xlim=(0, end), ylim=(0, 1.05 * nodes))

@@ -99,8 +99,7 @@ def _formation(run: Run, name: str, times: Sequence[Time]) -> Values:
     values = _last("bootstrap_seconds", times)
     begin, formed, settled = run.at(name), run.at("formed"), run.at("settled")
     if begin is not None:
-        # the founder may have seen itself before
-        values["bootstrap_sizes"] = len(run.sizes(begin.at) | {1})
+        values["bootstrap_sizes"] = len(run.sizes_while_forming(begin.at))
     if begin is not None and formed is not None:
         values |= _cost(run, name, "formed")
     if settled is not None:

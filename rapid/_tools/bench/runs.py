@@ -142,6 +142,10 @@ class Run:
         """Return all view sizes that any member reported from ``after`` on."""
         return {size for process in self.members() for at, size in process.views if at >= after}
 
+    def sizes_while_forming(self, begin: float) -> set[int]:
+        """Return the sizes from ``begin`` on, and 1 if a founder has reported that size before."""
+        return self.sizes(begin) | (self.sizes(float("-inf")) & {1})
+
 
 def read_defaults(origin: Origin, system: str) -> dict[str, Any]:
     """Return the default settings of a system. Those of releases and other libraries are not recorded."""

@@ -67,6 +67,15 @@ def test_the_figures_of_a_bootstrap_follow_from_its_run(tmp_path: Path) -> None:
     }
 
 
+def test_seeds_that_found_a_cluster_together_do_not_count_a_size_of_one(tmp_path: Path) -> None:
+    with Store(tmp_path / "db") as store:
+        bootstrap_of_three(store, store.session(ORIGIN))
+    run = only(tmp_path / "db")
+    for member in run.members():
+        member.views[:] = [(at, size) for at, size in member.views if size == 3]
+    assert bootstrap(run)["bootstrap_sizes"] == 1
+
+
 def test_a_cold_bootstrap_counts_from_the_start_of_the_processes(tmp_path: Path) -> None:
     with Store(tmp_path / "db") as store:
         cold_bootstrap_of_three(store, store.session(ORIGIN))
