@@ -13,9 +13,11 @@ from rapid.integrations.fastapi import CurrentCluster, lifespan, metrics, router
 
 def member() -> rapid.Cluster:
     listen, seeds = os.environ.get("LISTEN", "127.0.0.1:0"), os.environ.get("SEEDS", "").split()
+    directory = os.environ.get("SEED_DIRECTORY", "~/.cache/web")  # where the workers of one host meet
     return rapid.Cluster(
         listen,
-        seeds=seeds,
+        advertise=os.environ.get("ADVERTISE", "auto" if listen.startswith(("0.0.0.0:", "[::]:")) else None),
+        seeds=seeds or rapid.discovery.directory(directory),
         bootstrap_expect=len(seeds) // 2 + 1,  # a seed that is cut off cannot found a second cluster
         cluster_name=os.environ.get("CLUSTER_NAME", "web"),
         tls=rapid.TLS.from_environment(required=not listen.startswith("127.")),  # reads RAPID_SECRET

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import inspect
 import sys
 from collections.abc import AsyncIterator, Callable
@@ -13,7 +14,7 @@ from typing import Annotated, Any, Self, TypeVar, cast
 from rapid import _deprecated as deprecated
 from rapid._base.callables import require_function
 from rapid.cluster import Cluster
-from rapid.errors import MissingExtraError, StateError
+from rapid.errors import BindError, MissingExtraError, StateError
 from rapid.integrations import health
 from rapid.integrations.startup import abort_on_signal
 from rapid.overlay.member import Member as ClusterMember
@@ -33,6 +34,10 @@ Dependency = TypeVar("Dependency", bound=Callable[..., object])
 
 KEY = "rapid_cluster"
 """The key of the member in ``request.state`` and ``websocket.state``, which :func:`get_cluster` reads."""
+_WORKERS = (
+    "Each worker of a server is a member with a port of its own. With several workers, listen on port 0, and"
+    " use rapid.discovery.directory() or agents as the seeds."
+)
 
 
 def lifespan(make: Callable[[], Cluster]) -> Callable[[Any], AbstractAsyncContextManager[dict[str, Cluster]]]:
@@ -56,7 +61,12 @@ def lifespan(make: Callable[[], Cluster]) -> Callable[[Any], AbstractAsyncContex
     async def live(app: Any) -> AsyncIterator[dict[str, Cluster]]:
         async with AsyncExitStack() as stack:
             async with abort_on_signal():
-                cluster = await stack.enter_async_context(make())
+                try:
+                    cluster = await stack.enter_async_context(make())
+                except BindError as error:
+                    if getattr(error.__cause__, "errno", None) == errno.EADDRINUSE:
+                        error.add_note(_WORKERS)
+                    raise
             yield {KEY: cluster}
 
     return live

@@ -188,3 +188,9 @@ def test_a_patched_dependency_returns_its_fake(dependency, options) -> None:
     ) as patched:
         assert patched(mock.Mock()) == "fake"
     assert pickle.loads(pickle.dumps(dependency)) is dependency
+
+
+def test_a_second_worker_on_one_port_is_told_the_remedy(other: blocking.Cluster) -> None:
+    app = FastAPI(lifespan=lifespan(lambda: Cluster(other.endpoint)))
+    with pytest.raises(rapid.BindError, match="several workers, listen on port 0"), TestClient(app):
+        pass

@@ -26,10 +26,11 @@ class Created(Exception):
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_a_seed_that_starts_behind_a_partition_waits_for_the_others(name, monkeypatch):
+def test_a_seed_that_starts_behind_a_partition_waits_for_the_others(name, monkeypatch, tmp_path):
     if name.startswith("placement"):
         require("ortools")
     monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
+    monkeypatch.setenv("SEED_DIRECTORY", str(tmp_path))
     example, create, members = import_module(f"examples.{name}"), rapid.Cluster, {}
 
     def intercept(listen, **options):
