@@ -14,13 +14,13 @@ OTHER_PLATFORMS ?= win32 darwin
 # 1 lets a target that runs as root install the Debian packages that it needs
 export INSTALL_SYSTEM_PACKAGES ?=
 
-# what of the extras comes with a group of pyproject.toml
+# the extras that each dependency group of pyproject.toml needs
 EXTRAS_bench := [bench]
 EXTRAS_cli := [cli]
 EXTRAS_dev := [all]
 EXTRAS_failover := [agent,cron,tls]
 EXTRAS_fuzz := [all]
-EXTRAS_test := [agent,analysis,cron,declarative,fastapi,prometheus,tls]
+EXTRAS_test := [agent,analysis,cron,fastapi,prometheus,tls]
 EXTRAS_web := [all]
 EXTRAS_mutants := [all]
 EXTRAS_paper := [analysis,bench,declarative]

@@ -13,6 +13,9 @@ from rapid import Endpoint
 from rapid._base.system.files import format_sqlite_uri
 from rapid._member.transport import free_port
 
+# deprecated since Python 3.14, but only a pure path can have the form of another system
+pytestmark = pytest.mark.filterwarnings("ignore:pathlib.PurePath.as_uri:DeprecationWarning")
+
 
 @pytest.mark.parametrize(
     ("path", "uri"),
