@@ -54,6 +54,19 @@ def test_so_does_the_error_of_a_task_that_the_loop_has_not_created(create) -> No
         VirtualNetwork().run(main)
 
 
+def test_so_does_the_error_of_a_future_that_only_a_reference_cycle_keeps() -> None:
+    async def app(_):
+        asyncio.get_running_loop().run_in_executor(None, int, "mine")
+        await asyncio.Event().wait()
+
+    async def main(network):
+        await network.start(3, app=app)
+        await asyncio.sleep(10)
+
+    with pytest.raises(ValueError, match="mine"):
+        VirtualNetwork(inline_threads=True).run(main)
+
+
 def test_an_error_that_is_handled_late_does_not_fail_the_run() -> None:
     async def main(network):
         task = network.spawn(network.address(), fail())

@@ -86,6 +86,14 @@ def test_a_plain_endpoint_is_refused_or_runs_inline() -> None:
     assert VirtualNetwork(inline_threads=True).run(main) == 1
 
 
+def test_a_worker_thread_that_an_earlier_test_left_idle_is_refused_too() -> None:
+    calls = []
+    asyncio.run(anyio.to_thread.run_sync(calls.append, "real"))
+    with pytest.raises(LeftSimulation, match="inline_threads=True"):
+        VirtualNetwork().run(lambda _: anyio.to_thread.run_sync(calls.append, "virtual"))
+    assert calls == ["real"]
+
+
 @virtual
 async def test_a_request_shares_the_fate_of_its_replica(network) -> None:
     *_, server = await network.serve(3, create_app)

@@ -75,6 +75,10 @@ def refusing_escapes(scheduler: Scheduler) -> Iterator[None]:
         if sys.version_info < (3, 12):  # older versions raise no audit event for a new thread
             for module, name in (threading, "_start_new_thread"), (_thread, "start_new_thread"):
                 patches.enter_context(replaced(module, name, _audited_start(getattr(module, name))))
+        # since 4.17, AnyIO reuses the idle threads of earlier tests, so a call need not start one
+        if backend := getattr(sys.modules.get("anyio._backends._asyncio"), "AsyncIOBackend", None):
+            audited = staticmethod(_audited_start(backend.run_sync_in_worker_thread))
+            patches.enter_context(replaced(backend, "run_sync_in_worker_thread", audited))
         yield
 
 
@@ -106,10 +110,10 @@ def _bounded_wait(wait: Callable[[threading.Condition, float | None], bool]) -> 
     return bounded
 
 
-def _audited_start(start: Callable[..., int]) -> Callable[..., int]:
-    def audited(*arguments: Any) -> int:
+def _audited_start(start: Callable[..., object]) -> Callable[..., object]:
+    def audited(*arguments: Any, **options: Any) -> object:
         _audit("_thread.start_new_thread", arguments)
-        return start(*arguments)
+        return start(*arguments, **options)
 
     return audited
 
