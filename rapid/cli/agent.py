@@ -79,7 +79,7 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
     option(
         "--settings",
         type=lambda text: unquote(text).lower(),
-        choices=BASES,
+        choices=tuple(BASES),  # before 1.9, shtab takes a dict for subcommands
         help="timeouts for this kind of network (default: lan)",
     )
     option(

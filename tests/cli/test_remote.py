@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import io
 import json
@@ -342,6 +343,22 @@ def test_the_shell_completes(capsys: pytest.CaptureFixture[str]) -> None:
     for begun, expected in (("w", {"watch", "why"}), ("force", {"force-new-cluster"}), ("", set(COMMANDS))):
         done = run_command("bash", "-c", script + asked.replace("{words}", begun))
         assert set(done.stdout.split()) - {"-h", "--help", "--version"} == expected
+
+
+def test_all_choices_are_sequences_as_the_oldest_shtab_needs_for_zsh(monkeypatch: pytest.MonkeyPatch) -> None:
+    def list_choices(parser):
+        for action in parser._actions:
+            if isinstance(action, argparse._SubParsersAction):
+                for command in action.choices.values():
+                    yield from list_choices(command)
+            elif action.choices is not None:
+                yield action.choices
+
+    found = []
+    monkeypatch.setattr("rapid.cli.completion.run", lambda args: found.extend(list_choices(args.parser)) or 0)
+    assert main(["completion", "zsh"]) == 0
+    assert any("wan" in choices for choices in found)
+    assert [choices for choices in found if not isinstance(choices, list | tuple)] == []
 
 
 async def test_members_names_the_voters_that_the_quorum_needs(
