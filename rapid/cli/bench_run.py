@@ -25,7 +25,7 @@ from rapid._tools.bench.experiments import ANY_LAYOUT, COLD, EXPERIMENTS, FORMIN
 from rapid._tools.bench.joining import ALL, WITNESS, Joining
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.machine import Machine, read_machine
-from rapid._tools.bench.matrix import PAUSES, Matrix
+from rapid._tools.bench.matrix import MAX_RUNS, PAUSES, Matrix
 from rapid._tools.bench.origin import LIMIT
 from rapid._tools.bench.overview import format_results, warn_of_others
 from rapid._tools.bench.peers import PEERS, Peer, named
@@ -42,7 +42,7 @@ from rapid.errors import RapidError
 FILE = Path("bench.sqlite")
 
 _INVENTORY = """\
-The hosts of an inventory take these variables:
+An inventory may have up to 10,000 hosts, which take these variables:
 
 - ansible_host, ansible_port, ansible_user, ansible_ssh_private_key_file,
   ansible_ssh_common_args: how to log in (default: your SSH configuration)
@@ -86,7 +86,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         type=_positive,
         default=5,
         metavar="N",
-        help="runs of each combination (default: %(default)s)",
+        help=f"runs of each combination, and at most {MAX_RUNS:,} in all (default: %(default)s)",
     )
     add(
         "--peers",
@@ -112,7 +112,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
         default=[],
         metavar="NAME=VALUE,...",
         help="run Rapid with each of these values of a setting, as in k=5,10,15; h and l follow k unless they"
-        " are given; repeat the option for all combinations, or change settings together as in h/l=9/3,8/2",
+        " are given; repeat the option for all combinations, or change settings together as in h/l=9/3,8/2"
+        f" (at most {sweep.MAX_VARIANTS:,} combinations)",
     )
     add(
         "--simulated",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from itertools import product
 from typing import NamedTuple
 
@@ -15,9 +16,11 @@ from rapid._tools.bench.peers import Peer, named
 from rapid._tools.bench.store import Plan
 from rapid._tools.bench.sweep import Variant
 from rapid._tools.bench.virtual import MODELS, SIMULATED
+from rapid.errors import RapidError
 
 PAUSES = {"settle": 5.0, "window": 60.0}
 """The default ``--settle`` and ``--window``. They grow with slower timers, to span as many probes."""
+MAX_RUNS = 1_000_000
 
 
 class _Series(NamedTuple):
@@ -27,11 +30,12 @@ class _Series(NamedTuple):
     is_baseline: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Matrix:
     """The combinations to run, each ``runs`` times; ``sizes`` with processes, ``simulated`` without.
 
     A pause that is not among the ``options`` follows the timers of the members.
+    Raises RapidError for more than :data:`MAX_RUNS` runs.
     """
 
     experiments: Sequence[str]
@@ -48,6 +52,15 @@ class Matrix:
     variants: Sequence[Variant] = (Variant(),)
     baseline: str | None = None
     """The version of the package that runs in turn with the measured one."""
+
+    def __post_init__(self) -> None:
+        real = len(self.sizes) * len(list(self._list_series()))
+        combinations = len(self.experiments) * (real + len(self.simulated) * len(self.variants))
+        if combinations * self.runs > MAX_RUNS:
+            raise RapidError(
+                f"--runs {self.runs} of {combinations:,} combinations gives {combinations * self.runs:,}"
+                f" runs: expected at most {MAX_RUNS:,}"
+            )
 
     def plans(self) -> Iterator[Plan]:
         """Yield the runs in order. The series take turns, so that load on the machine affects all alike.
@@ -77,7 +90,7 @@ class Matrix:
                 f" give {' and '.join(pauses)} to share runs with a sweep of other values"
             )
 
-    @property
+    @cached_property
     def _pace(self) -> float:
         """The factor that lengthens the default pauses of a run to suit the longest ``probe_interval``.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -16,6 +17,7 @@ from rapid.settings import Settings
 
 Changes = Mapping[str, Any]
 """Values of settings, by name."""
+MAX_VARIANTS = 10_000
 _EXAMPLE = "k=5,10,15 or, for settings that change together, k/h/l=5/4/2,10/9/3"
 _AMOUNT = re.compile(r"(\d+\.?\d*|\.\d+)\s*([^\W\d]*)")
 
@@ -74,8 +76,13 @@ def _mixes_units(values: Sequence[str]) -> bool:
 
 
 def combine(axes: Sequence[Sequence[Changes]]) -> list[Variant]:
-    """Return each combination of the ``--vary`` values. Raises RapidError if a setting is varied twice."""
+    """Return each combination of the ``--vary`` values.
+
+    Raises RapidError if a setting is varied twice, or if there are more than :data:`MAX_VARIANTS`.
+    """
     _require_distinct([name for axis in axes for name in axis[0]], RapidError)
+    if (count := math.prod(map(len, axes))) > MAX_VARIANTS:
+        raise RapidError(f"--vary gives {count:,} combinations: expected at most {MAX_VARIANTS:,}")
     variants = {}
     for parts in product(*axes):
         given = {name: value for part in parts for name, value in part.items()}

@@ -62,6 +62,13 @@ def test_each_combination_has_one_label(axes, labels):
         ("--vary k=5 --peers memberlist", ["--vary"]),
         ("--vary probe_timout=1", ["probe_timeout"]),
         ("--vary k/h=5", ["k/h"]),
+        pytest.param(
+            " ".join(f"--vary {name}={','.join(map(str, range(1, 1001)))}" for name in "khl"),
+            ["1,000,000,000", "at most 10,000"],
+            id="too many variants",
+        ),
+        ("--runs 1000000000", ["--runs 1000000000", "at most 1,000,000"]),
+        ("--runs 300000 --vary k=5,6 --simulated 9", ["1,200,000 runs", "at most 1,000,000"]),
         ("--vary k=5.5", ["5.5"]),
         ("--set k=5", ["--vary k=5"]),
         ("--spread 3", ["--spread", "crash"]),

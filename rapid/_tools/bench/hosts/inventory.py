@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import ipaddress
+import math
 import re
 import shlex
 import sys
@@ -23,6 +24,8 @@ SSH_OPTIONS = (
     *("-o", "ControlMaster=no", "-o", "ControlPath=none"),
 )
 """They precede the user's options, and ssh uses the first value of each."""
+MAX_HOSTS = 10_000
+_TOO_MANY = "too many hosts"
 _VARIABLES = ("rapid_address", "rapid_directory")
 
 
@@ -52,9 +55,15 @@ def read_inventory(file: Path) -> list[Login]:
     require_ansible()
     try:
         file.stat()
+        largest = _find_largest_range(file)
     except OSError as problem:
         raise RapidError(f"cannot read the inventory {file}: {problem.strerror}") from problem
-    outcome = run_playbook("resolve", file, {})
+    too_many = RapidError(f"the inventory {file} has {_TOO_MANY}: expected at most {MAX_HOSTS:,}")
+    if largest > MAX_HOSTS:
+        raise too_many
+    outcome = run_playbook("resolve", file, {"max_hosts": MAX_HOSTS, "too_many": _TOO_MANY})
+    if _TOO_MANY in outcome.failures.values():
+        raise too_many
     if _is_invalid("\n".join(outcome.messages)):
         raise RapidError("\n  ".join([f"invalid inventory {file}", *_explain(file, outcome.messages)]))
     if outcome.failures:
@@ -71,6 +80,19 @@ def read_inventory(file: Path) -> list[Login]:
         except ValueError as problem:
             raise HostError(f"host {name}: {problem}") from problem
     return logins
+
+
+def _find_largest_range(inventory: Path) -> int:
+    """Return the most hosts that one name such as ``n[1:50]`` stands for. Ansible would create them all."""
+    largest = 0
+    for file in inventory.iterdir() if inventory.is_dir() else [inventory]:
+        with suppress(OSError):  # Ansible reports it
+            text = file.read_text("latin-1") if file.is_file() else ""
+            for name in re.findall(r"(?m)^[ \t]*(?:hosts: +)?([^\s#;={]+)", text):
+                ranges = re.findall(r"\[(\d{0,99}):(\d{1,99})(?::0*([1-9]\d{0,99}))?\]", name)
+                sizes = ((int(end) - int(start or 0)) // int(step or 1) + 1 for start, end, step in ranges)
+                largest = max(largest, math.prod(sizes))
+    return largest
 
 
 def _is_invalid(messages: str) -> bool:

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from rapid._tools.bench.hosts import inventory
 from rapid._tools.bench.hosts.inventory import read_inventory
 from rapid.errors import RapidError
 
@@ -59,6 +60,28 @@ def test_forms_that_ansible_reads(name, content, tmp_path):
 def test_an_invalid_inventory_is_refused(name, content, cause, tmp_path):
     with pytest.raises(RapidError, match=cause):
         read(tmp_path, name, content)
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("hosts", "[web]\nn[1:100000] ansible_user=me\n"),
+        ("hosts.yml", "all:\n  hosts: n[:1000000000]\n"),
+        ("folder/hosts.yml", "all:\n  hosts:\n    10.[0:255].[0:255].[1:254:2]:\n"),
+    ],
+)
+def test_a_range_of_too_many_hosts_is_refused_before_ansible_expands_it(name, content, tmp_path, monkeypatch):
+    monkeypatch.delattr(inventory, "run_playbook")
+    with pytest.raises(RapidError, match="at most 10,000"):
+        read(tmp_path, name, content)
+
+
+@pytest.mark.slow
+def test_the_limit_counts_listed_hosts_but_no_range_in_a_comment_or_a_value(tmp_path, monkeypatch):
+    monkeypatch.setattr(inventory, "MAX_HOSTS", 2)
+    assert read(tmp_path, "hosts", "#n[1:9]\nn[1:9:8] note=[1:9]\n") == ["n1", "n9"]
+    with pytest.raises(RapidError, match="at most 2"):
+        read(tmp_path, "hosts", "n1\nn2\nn3\n")
 
 
 def test_a_missing_file_is_named(tmp_path):

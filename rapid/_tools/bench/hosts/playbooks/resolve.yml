@@ -1,4 +1,12 @@
 # Reports how Ansible would log in to each host, without connecting.
+- hosts: localhost
+  gather_facts: false
+  tasks:
+    - name: count the hosts
+      ansible.builtin.fail:
+        msg: "{{ too_many }}"
+      when: groups.all | length > max_hosts
+
 - hosts: all
   gather_facts: false
   vars:
