@@ -169,7 +169,7 @@ worlds-status: $(VENV)/.installed-dev
 
 ## the worlds of the protocol, with the options of `rapid simulate`
 worlds-protocol: $(VENV)/.installed-dev
-	$(BIN)/rapid simulate $(WORLD_SEEDS) --jobs $(JOBS) --coverage 5000 $(OPTIONS)
+	$(BIN)/rapid simulate $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
 
 ##@ Benchmarks
 

@@ -26,7 +26,8 @@ TWICE = 20
 """Every 20th seed runs again with another PYTHONHASHSEED, and must give the same trace."""
 TRACE = 60
 SEEDS = range(100)
-COVERAGE = 1000
+COVERAGE = 5000
+"""The number of worlds in which even the rarest fault should occur."""
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
