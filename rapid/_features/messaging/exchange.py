@@ -10,7 +10,8 @@ skipped. A confirmation doubles the cost of a small message, so small messages a
 *early copies*, and one later batch repeats them all. The guarantees rest on the batches alone.
 
 Contexts find each other by *greeting* every member with an empty batch. Offers in the metadata, as exclusive
-work uses them, would need a quorum, and would cost a view change at each entry and exit.
+work uses them, would need a quorum, and would cost a view change at each entry and exit. A listener
+cannot put off its greetings until someone publishes: a sender that has found it absent never asks again.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 from rapid._base.concurrency.mailbox import Mailbox
 from rapid._features.messaging.batch import ALARMS, EARLY, LAST, LISTENS, MOVED, Batch
 from rapid._features.messaging.ledger import LEDGER_SERVICE, Account
-from rapid._features.messaging.peer import Peer, is_sender
+from rapid._features.messaging.peer import Peer, is_sender, measure_distance
 from rapid._features.work.wakeup import Wakeup
 from rapid._member.runtime.services.clock import clock
 from rapid._member.runtime.services.environment import environment
@@ -130,7 +131,7 @@ class Exchange:
             return
         has_moved = self._view is not None and self._view.cluster_id != view.cluster_id
         self._view, former = view, self.peers
-        self.peers = {}
+        self.peers, added = {}, []
         for member in view.members:
             if member.endpoint == me:
                 self._me = member
@@ -141,7 +142,10 @@ class Exchange:
                 self.peers[member.endpoint] = peer = Peer(member, self._backlog.end)
                 if is_sender(member) and not self.listens:  # two senders have nothing to tell each other
                     peer.present, peer.greeted = False, True
-                self._start(peer)
+                added.append(peer)
+        # neighbours first: if one of them is slow to answer, an alarm makes all listeners poll all members
+        for peer in sorted(added, key=partial(measure_distance, self._services.node_id)):
+            self._start(peer)
         for peer in former.values():
             if peer.task is not None:
                 peer.task.cancel()
@@ -257,6 +261,9 @@ class Exchange:
         self._inbox.accept(self._me, Batch(self._account.origin, self._session, 0, first, 0, payloads))
 
     def _start(self, peer: Peer) -> None:
+        if peer.is_background and peer.lacks(self._backlog.end):
+            peer.is_background = False
+            self._services.calls.hurry(peer.member.endpoint)
         if (peer.task is None or peer.task.done()) and not self._stopped and self._needs_batch(peer):
             peer.task = self._spawn(self._send(peer))
 
@@ -281,7 +288,7 @@ class Exchange:
 
     async def _send_batch(self, peer: Peer) -> bool:
         """Send the next batch, and return whether an answer came."""
-        peer.due, session = False, peer.session
+        peer.due, session, at = False, peer.session, peer.member.endpoint
         if not peer.listens:
             peer.position = self._backlog.end
         # a greeting has no messages: a repeated batch must not reach a second context at that address
@@ -292,9 +299,10 @@ class Exchange:
         batch = self._compose(peer, first, payloads, MOVED * peer.needs_move_notice)
         head, request = batch.encode_apart()
         timeout = TIMEOUT + len(request) / SLOWEST_LINK
+        peer.is_background = not peer.lacks(self._backlog.end)
         try:
             response = await self._services.calls.request(
-                peer.member.endpoint, self._service, request, timeout, head=head
+                at, self._service, request, timeout, head=head, background=peer.is_background
             )
             answer = self._decode(response)
         except ServiceAbsent:
@@ -321,10 +329,10 @@ class Exchange:
 
         Return whether the member has answered.
         """
-        peer.due, at = False, peer.member.endpoint
+        peer.due, peer.is_background, at = False, True, peer.member.endpoint
         try:
             if count := await self._services.calls.request(
-                at, LEDGER_SERVICE, self._service.encode(), TIMEOUT
+                at, LEDGER_SERVICE, self._service.encode(), TIMEOUT, background=True
             ):
                 self._inbox.accept(peer.member, batch := self._decode(count))
                 peer.needs_polls = not batch.flags & ALARMS

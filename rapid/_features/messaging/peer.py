@@ -21,6 +21,12 @@ def is_sender(member: Member) -> bool:
     return member.metadata.get(SENDER_KEY) == CONFIRMED
 
 
+def measure_distance(node_id: bytes, peer: Peer) -> int:
+    """Return how far a peer is from a node id on the ring of node ids, in the shorter direction."""
+    apart = abs(int.from_bytes(node_id) - int.from_bytes(peer.member.node_id))
+    return min(apart, 256 ** len(node_id) - apart)
+
+
 class Peer:
     """Another member of the view, and which of this member's messages it has confirmed."""
 
@@ -47,6 +53,8 @@ class Peer:
         """Whether all listeners must poll the peer: it runs 0.3.0, or it exited with messages unsent."""
         self.needs_move_notice = False
         """Whether the peer has yet to learn that this member has come from another cluster."""
+        self.is_background = False
+        """Whether the last request was sent in the background, because the peer lacked no message."""
         self.quiet = self.unanswered = 0
         """Polling rounds since the peer was last heard, and since its unanswered poll (0 for none)."""
         self.task: asyncio.Task[None] | None = None

@@ -43,8 +43,11 @@ class Calls(Protocol):
         payload: bytes,
         timeout: float | None = None,  # noqa: ASYNC109 - the error says whether the request was sent
         head: bytes = b"",
+        background: bool = False,
     ) -> bytes:
         """Send ``head + payload`` to a member, which may be this one, and return the response.
+
+        Pass ``background`` for greetings and polls of many members, to open few connections at a time.
 
         Raises:
             NotExecuted: The handler did not run; :class:`ServiceAbsent` if the member has none for it.
@@ -60,6 +63,9 @@ class Calls(Protocol):
         head: bytes = b"",
     ) -> Payload:
         """Send a request like :meth:`request`, but return a large response as a memoryview, uncopied."""
+
+    def hurry(self, to: Endpoint) -> None:
+        """Let the background requests to a member connect without waiting for their turn."""
 
     def notify(self, to: Endpoint, service: str, payload: bytes) -> None:
         """Send a one-way request to another member. There is no response, and no error if it is lost."""

@@ -46,7 +46,8 @@ async def ask_kept_items(calls: Calls, member: Member, kind: str, name: str, sec
     import json
 
     try:
-        answer = await calls.request(member.endpoint, SERVICE, json.dumps([kind, name]).encode(), seconds)
+        request = json.dumps([kind, name]).encode()
+        answer = await calls.request(member.endpoint, SERVICE, request, seconds, background=True)
         node_id, cluster_id, version, items, *_ = json.loads(answer)
         kept = Kept(str(cluster_id), int(version), list(map(bytes.fromhex, items)))
     except (CallError, ValueError, TypeError):

@@ -32,6 +32,7 @@ from rapid._member.transport.calls.frames import (
 )
 from rapid._member.transport.calls.server import CallServer
 from rapid._member.transport.calls.service import Handler, Service, UncopiedHandler
+from rapid._member.transport.calls.turns import Turns
 from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, StateError
 from rapid.overlay.member import Endpoint, Member
 
@@ -77,6 +78,7 @@ class Calls:
         self._server = CallServer(transport, self._library, self._is_member)
         self._local = LocalLink(transport, self._server)
         self._links: dict[Endpoint, RemoteLink] = {}
+        self._turns = Turns(transport)
         self._ids = itertools.count(1)
         self._callers = threading.local()
         self._sweep: asyncio.TimerHandle | None = None
@@ -120,6 +122,7 @@ class Calls:
         payload: bytes,
         timeout: float | None = None,  # noqa: ASYNC109 - the error says whether the request was sent
         head: bytes = b"",
+        background: bool = False,
     ) -> bytes:
         """Call a service of a member, which may be this one, and return the response.
 
@@ -130,12 +133,15 @@ class Calls:
         ``head``, of at most ``HEAD_LIMIT`` bytes, arrives as the beginning of the payload. So calls to many
         members can share one large payload.
 
+        A ``background`` request, such as a greeting or a poll, waits for a turn if it needs a new connection.
+        Any other request to that member ends the wait, and so does :meth:`hurry`.
+
         Raises:
             NotExecuted: The handler did not run; :class:`Overloaded` when a limit was reached.
             OutcomeUnknown: The handler may have run.
             ValueError: The payload exceeds ``PAYLOAD_LIMIT``.
         """
-        return bytes(await self.request_uncopied(to, service, payload, timeout, head))
+        return bytes(await self.request_uncopied(to, service, payload, timeout, head, background))
 
     async def request_uncopied(
         self,
@@ -144,6 +150,7 @@ class Calls:
         payload: bytes,
         timeout: float | None = None,  # noqa: ASYNC109 - the error says whether the request was sent
         head: bytes = b"",
+        background: bool = False,
     ) -> Payload:
         """Send a request like :meth:`request`, but return a large response as a memoryview, uncopied."""
         if not isinstance(payload, bytes):
@@ -154,6 +161,7 @@ class Calls:
         mailbox = self._caller_mailbox()
         max_wait = inf if timeout is None or timeout > _FOR_EVER else timeout / 2
         call = Call(next(self._ids), to, _encode_name(service), payload, max_wait, mailbox, head)
+        call.is_background = background
         timer = None if timeout is None else mailbox.loop.call_later(timeout, self._expire, call, timeout)
         try:
             # checked again after posting, because the library's loop stops with the last member
@@ -182,6 +190,10 @@ class Calls:
         """
         notice = Message(NOTICE, next(self._ids), payload, _encode_name(service), inf)
         self._library.post(self._send_notice, to, notice)
+
+    def hurry(self, to: Endpoint) -> None:
+        """Let the background requests to a member connect now, because other work now waits for them."""
+        self._library.post(self._hurry, to)
 
     def _post(self, call: Call) -> bool:
         """Queue a request for its addressee, which may be this member. Return False if the loop is closed."""
@@ -233,6 +245,7 @@ class Calls:
         for link in (self._local, *self._links.values()):
             link.end("this member was closed")
         self._links.clear()
+        self._turns.close()
         await self._server.close()
 
     def abandon(self) -> None:
@@ -261,6 +274,10 @@ class Calls:
             self._server.count("calls_sent")
             link.notify(notice)
 
+    def _hurry(self, to: Endpoint) -> None:
+        if (link := self._links.get(to)) is not None:
+            link.hurry()
+
     def _find_link(self, to: Endpoint) -> RemoteLink | None:
         """Return a usable connection for calls to a member, or None if the connection limit is reached."""
         link, node_id = self._links.get(to), self._node_id()
@@ -276,7 +293,7 @@ class Calls:
         if self._sweep is None:
             self._sweep = self._library.loop.call_later(IDLE_TIMEOUT, self._close_idle)
         not_before = 0.0 if previous is None else previous.last_used + RECONNECT_PAUSE
-        return RemoteLink(self._transport, node_id, to, not_before)
+        return RemoteLink(self._transport, self._turns, node_id, to, not_before)
 
     def _make_room(self) -> bool:
         """Return whether one more connection for calls fits. At the limit, close the longest idle one."""

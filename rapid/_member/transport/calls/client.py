@@ -29,12 +29,21 @@ from rapid._member.transport.calls.frames import (
     Payload,
 )
 from rapid._member.transport.calls.service import Budget, Service
+from rapid._member.transport.calls.turns import Turns
 from rapid._member.transport.grpc_options import call_channel_options
-from rapid._member.transport.outbound_stream import CONNECT_TIMEOUT, await_greeting, explain, resolve
+from rapid._member.transport.outbound_stream import (
+    CONNECT_TIMEOUT,
+    CONNECT_TIMEOUT_BUSY,
+    await_greeting,
+    explain,
+    has_connected,
+    resolve,
+)
 from rapid._member.transport.resolver import LOOKUP_TIMEOUTS
 from rapid._member.transport.streams import CALLS_METHOD, ENDED
 from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, ServiceAbsent, WireError
 from rapid.overlay.member import Endpoint
+from rapid.settings import stretch
 
 if TYPE_CHECKING:
     from rapid._member.transport.calls.server import CallServer
@@ -47,6 +56,7 @@ CALLER_BYTES_LIMIT = 128 * 1024 * 1024
 RECONNECT_PAUSE = 0.02
 """Seconds between the end of a link and the next connection to its peer, which prevents a busy loop."""
 
+_TIMED_OUT = "the connection timed out"
 _ERRORS: dict[int, type[CallError]] = {
     REFUSED: NotExecuted,
     ABSENT: ServiceAbsent,
@@ -58,7 +68,7 @@ _ERRORS: dict[int, type[CallError]] = {
 class Call(Message):
     """A request, and the future that its caller awaits."""
 
-    __slots__ = ("future", "link", "mailbox", "to")
+    __slots__ = ("future", "is_background", "link", "mailbox", "to")
 
     def __init__(
         self,
@@ -75,6 +85,7 @@ class Call(Message):
         self.mailbox = mailbox
         self.future: asyncio.Future[Payload | CallError] = mailbox.loop.create_future()
         self.link: Link | None = None
+        self.is_background = False
 
     def settle(self, outcome: Payload | CallError) -> None:
         """Wake the caller, unless it has stopped waiting. Thread-safe."""
@@ -183,7 +194,9 @@ class RemoteLink(Link):
     It runs on the library's thread.
     """
 
-    def __init__(self, transport: Transport, node_id: bytes, peer: Endpoint, not_before: float) -> None:
+    def __init__(
+        self, transport: Transport, turns: Turns, node_id: bytes, peer: Endpoint, not_before: float
+    ) -> None:
         super().__init__(transport)
         self.node_id = node_id
         """The node id with which this member has identified itself to the peer."""
@@ -192,7 +205,9 @@ class RemoteLink(Link):
         self._is_extended = False
         self._inbox = Inbox(self._admit)
         self._channel: grpc.aio.Channel | None = None
-        self._tasks = [transport.spawn(self._run(not_before))]
+        self._turn: asyncio.Future[bool] = self._loop.create_future()
+        """Done when the link may connect: True after waiting for a turn, False after :meth:`hurry`."""
+        self._tasks = [transport.spawn(self._run(turns, not_before))]
 
     def end(
         self, reason: str, *, sent: type[CallError] = OutcomeUnknown, unsent: type[CallError] = NotExecuted
@@ -214,6 +229,12 @@ class RemoteLink(Link):
         """Send a message that gets no reply."""
         self.last_used = self._loop.time()
         self._outbox.put(notice)
+        self.hurry()
+
+    def hurry(self) -> None:
+        """Connect without waiting for a turn."""
+        if not self._turn.done():
+            self._turn.set_result(False)
 
     def _was_sent(self, call: Call) -> bool:
         return call is not self._outbox.partial and super()._was_sent(call)
@@ -221,17 +242,25 @@ class RemoteLink(Link):
     def _send(self, call: Call) -> None:
         self.last_used = self._loop.time()
         self._outbox.put(call)
+        if not call.is_background:
+            self.hurry()
 
-    async def _run(self, not_before: float) -> None:
+    async def _run(self, turns: Turns, not_before: float) -> None:
         try:
             if (pause := not_before - self._loop.time()) > 0:
                 await asyncio.sleep(pause)
-            if (stream := await self._connect()) is not None:
+            turns.request(self._turn)
+            try:
+                is_unneeded = await self._turn and not self.pending
+                stream = None if is_unneeded else await self._connect()
+            finally:
+                turns.release(self._turn)
+            if stream is not None:
                 self._tasks.append(self.transport.spawn(self._write(stream)))
                 await self._read(stream)
         except TimeoutError:
             self.transport.outages.failed(self._peer, "timed out")
-            self.end("the connection timed out")
+            self.end(_TIMED_OUT)
         except OSError as error:
             self.transport.outages.failed(self._peer, str(error))
             self.end(str(error))
@@ -250,12 +279,16 @@ class RemoteLink(Link):
         """
         transport = self.transport
         timeout = max(CONNECT_TIMEOUT, transport.settings.probe_interval)
+        longest = max(timeout, stretch(CONNECT_TIMEOUT_BUSY, transport.settings))
         addresses = await resolve(transport.resolver, self._peer.host, LOOKUP_TIMEOUTS * timeout)
-        self._channel = transport.dial(self._peer, addresses, call_channel_options(timeout))
+        self._channel = transport.dial(self._peer, addresses, call_channel_options(longest))
         metadata = ((SENDER, str(transport.me).encode()), (NODE_ID, bytes(self.node_id)), EXTENDED)
         addressee = ADDRESSEE, str(self._peer).encode()
         stream = self._channel.stream_stream(CALLS_METHOD)(metadata=(*metadata, addressee))
-        if greeting := await await_greeting(stream, timeout):
+        self._tasks.append(watch := transport.spawn(self._watch_opening(addresses, timeout)))
+        greeting = await await_greeting(stream, longest)
+        watch.cancel()
+        if greeting:
             transport.outages.reached(self._peer)
             self._is_extended = EXTENDED in greeting
             if not self._is_extended:
@@ -273,6 +306,22 @@ class RemoteLink(Link):
                 unsent=Overloaded if code is grpc.StatusCode.RESOURCE_EXHAUSTED else NotExecuted,
             )
         return None
+
+    async def _watch_opening(self, addresses: tuple[str, ...], seconds: float) -> None:
+        """Fail the waiting calls every ``seconds``, but keep the attempt while a process listens there.
+
+        That process is only slow, and another handshake would add to its load.
+        """
+        while not self.ended:
+            await asyncio.sleep(seconds)
+            self.transport.outages.failed(self._peer, "timed out")
+            for call in list(self.pending.values()):
+                call.take()
+                self._complete(call.id, REFUSED, _TIMED_OUT.encode())
+            with contextlib.suppress(OSError):
+                if has_connected(self._channel) or await self.transport.listens(addresses, self._peer.port):
+                    continue
+            self.end(_TIMED_OUT)
 
     async def _write(self, stream: Any) -> None:
         # after a failed write the reader ends the link: it may still find replies, and the peer's CLOSE

@@ -31,6 +31,7 @@ from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.messages import Restarted
 from rapid.settings import Settings
 from tests.member.transport.authority import CertificateAuthority
+from tests.member.transport.test_slow_connections import copy
 from tests.support.processes import run_python
 from tests.support.waiting import until
 
@@ -509,3 +510,32 @@ async def test_a_request_that_waited_half_its_timeout_is_refused(
     with pytest.raises(Overloaded, match="waited"):
         await call
     assert not b.handled
+
+
+async def test_a_slow_connection_fails_its_calls_in_time_and_is_kept_for_later_ones(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(call_client, "CONNECT_TIMEOUT", 0.2)
+    caller, slow, is_awake = await group.add(settings=Settings.local()), await group.add(), asyncio.Event()
+    dial, dialled = caller.transport.dial, []
+
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await is_awake.wait()
+        answers, requests = await asyncio.open_connection(slow.me.host, slow.me.port)
+        await asyncio.gather(copy(reader, requests), copy(answers, writer), return_exceptions=True)
+
+    def dial_proxy(endpoint: Endpoint, *arguments: Any) -> Any:
+        dialled.append(endpoint)
+        return dial(Endpoint(*proxy.sockets[0].getsockname()), *arguments)
+
+    proxy = await asyncio.start_server(forward, "127.0.0.1", 0)
+    monkeypatch.setattr(caller.transport, "dial", dial_proxy)
+    for _ in range(3):
+        with pytest.raises(NotExecuted, match="connection timed out"):
+            await caller.call(slow, b"too early")
+    is_awake.set()
+    while not slow.handled:
+        with suppress(NotExecuted):
+            await caller.call(slow, b"in time")
+    proxy.close()
+    assert (slow.handled, dialled) == ([b"in time"], [slow.me])
