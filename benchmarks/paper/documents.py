@@ -11,13 +11,13 @@ from benchmarks.paper import comparison, page
 from benchmarks.paper.results import STEP, Results, label, read_runs
 from benchmarks.paper.tables import MixedOrigins, Table
 from rapid._tools.bench import report
-from rapid._tools.bench.answer_plots import plot_layouts
+from rapid._tools.bench.answer_plots import plot_layouts, plot_removal
 from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import OK
 from rapid._tools.bench.tables import format_markdown
 
 MARKED = re.compile(r"(?ms)^<!-- figures: (?P<name>\S+) -->\n(?P<content>.*?)^<!-- end -->$")
-"""A table of a page that ``--write-docs`` replaces. The name ``machine`` marks the origin of all tables."""
+"""A table of a page that ``--write-docs`` replaces."""
 
 _INTRODUCTION = """\
 # The paper's figures and ours
@@ -82,6 +82,11 @@ def copy_plots(out: Path, figures: Path) -> None:
     bootstraps = [*read_runs(out / "separate"), *read_runs(out / "sizes")]
     if svg := plot_layouts(sections(bootstraps, compare_commits=False), label):
         (figures / "bootstrap.svg").write_text(svg, encoding="utf-8")
+    found = sections([*read_runs(out / "plain"), *read_runs(out / "peers")], compare_commits=False)
+    crashes = [cell for each in found if each.conditions.experiment == "crash" for cell in each.cells]
+    cells = [cell for system in page.HEADLINE_SYSTEMS for cell in crashes if cell.runs[0].system == system]
+    if plot := plot_removal(cells, lambda cell: page.HEADLINE_SYSTEMS[cell.runs[0].system]):
+        (figures / "removal.svg").write_text(plot.svg, encoding="utf-8")
 
 
 def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
@@ -91,16 +96,10 @@ def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
     """
     tables = {name: build(results) for name, build in page.TABLES.items()}
     tables = {name: table for name, table in tables.items() if table.entries()}
-    marked = {match["name"] for file in files for match in MARKED.finditer(file.read_text(encoding="utf-8"))}
-    # tables that stay still depend on the page's statement of the machine, so new ones then name their own
-    is_complete = marked - {"machine"} <= tables.keys()
-    stated = next((table.origin() for table in tables.values()), None) if is_complete else None
     contents = {
-        name: table.format() + f"\n\n{table.caption(stated)}" * (name != "headline")
+        name: table.format() + f"\n\n{table.caption()}" * (name != "headline")
         for name, table in tables.items()
     }
-    if stated is not None:
-        contents["machine"] = f"Commit {stated[0]}" + f", on {stated[1]}" * bool(stated[1]) + "."
     kept: list[str] = []
 
     def substitute(match: re.Match[str]) -> str:

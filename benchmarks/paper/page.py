@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from statistics import median
 
@@ -36,10 +36,8 @@ _COMPARED = (
     ("idle member: PSS, MB", "idle", "pss_mb", 1.0),
     ("idle member: RSS, MB", "idle", "rss_mb", 1.0),
 )
-_HEADLINE = [
-    row for row in _COMPARED if row[1] != "bootstrap-cold" and row[2] not in ("restart_seconds", "pss_mb")
-]
-_HEADLINE_SYSTEMS = [OURS[0], "memberlist", "kinship-raised", "zookeeper"]
+HEADLINE_SYSTEMS = {OURS[0]: "Rapid", "memberlist": "memberlist", "kinship-raised": "kinship"}
+"""The systems of the README's table and picture, with their names there."""
 _CLOSEST = ("rapid", "kinship-raised")
 _FAULTS = {
     "loss-in": "80 % inbound loss",
@@ -84,9 +82,30 @@ def _plain_cells(results: Results) -> list[Figure]:
 
 
 def headline(results: Results) -> Table:
-    """Return the README's table, which repeats the medians of some rows of :func:`peers`."""
-    table = _compare("Headline figures", results.of("plain", "peers"), _HEADLINE_SYSTEMS, _HEADLINE)
-    return replace(_share_bootstraps(table, results), has_ranges=False)
+    """Return the README's table, which repeats some medians of :func:`peers` and :func:`stability`."""
+    own, lossy = results.of("plain", "peers"), results.of("stability").where(experiment="loss-out")
+    crashed, idle = own.where(experiment="crash"), own.where(experiment="idle")
+    nodes = next(iter(own.where(experiment="bootstrap").distinct("nodes")), None)
+    formed = results.where(experiment="bootstrap", nodes=nodes)
+    rows = (
+        ("seconds to remove a killed tenth of {} members", crashed, "crash_seconds"),
+        ("changes of the member list for that removal", crashed, "crash_views"),
+        ("healthy members removed while one of {} loses 80 % of what it sends", lossy, "healthy_removed"),
+        (
+            "seconds until {} running processes have joined one seed",
+            formed.of("separate") if formed.of("separate").entries else formed.of("plain", "peers"),
+            "bootstrap_seconds",
+        ),
+        ("the same with three seeds and encryption", formed.where(joining=RECOMMENDED), "bootstrap_seconds"),
+        ("CPU use of an idle member, % of a core", idle, "idle_cpu"),
+        ("memory of a member, MB", idle, "rss_mb"),
+    )
+    table = Table("Headline figures", ["lower is better", *HEADLINE_SYSTEMS.values()], has_ranges=False)
+    for name, runs, quantity in rows:
+        for size in runs.distinct("nodes")[:1]:
+            cells = (runs.where(system=system).figure(quantity) for system in HEADLINE_SYSTEMS)
+            table.rows.append([name.format(size), *cells])
+    return table
 
 
 def larger(results: Results) -> Table:
@@ -116,11 +135,9 @@ def slowed(results: Results) -> Table:
     return table
 
 
-def _compare(
-    title: str, results: Results, systems: list[str], rows: Sequence[tuple[str, str, str, float]] = _COMPARED
-) -> Table:
+def _compare(title: str, results: Results, systems: list[str]) -> Table:
     table = Table(title, ["experiment", *map(label, systems)])
-    for name, experiment, quantity, factor in rows:
+    for name, experiment, quantity, factor in _COMPARED:
         runs = results.where(experiment=experiment)
         # cells ignore the size, because a run that never reached this phase has the size of an earlier one
         for nodes in runs.distinct("nodes")[:1]:

@@ -84,17 +84,16 @@ class Table:
         ]
         return format_markdown(self.header, rows)
 
-    def caption(self, stated: tuple[str, str | None] | None = None) -> str:
-        """Return method, command, runs, origin and others' CPU. An origin that is ``stated`` is left out."""
+    def caption(self) -> str:
+        """Return method, command, runs, origin and others' CPU."""
         entries, (code, machine) = self.entries(), self.origin()
         counts = sorted({len(figure.entries) for figure in self.figures()})
         count = f"{counts[0]} to {counts[-1]}" if counts[1:] else counts[0]
         parts = ",".join(dict.fromkeys(entry.part for entry in entries))
         facts = [f"`make paper PARTS={parts}{f' OPTIONS={self.options}' * bool(self.options)}`"]
         facts.append("one run" if count == 1 else f"medians of {count} runs")
-        if stated is None or code != stated[0]:
-            facts.append(f"commit {code}")
-        if machine is not None and (stated is None or machine != stated[1]):
+        facts.append(f"commit {code}")
+        if machine is not None:
             facts.append(machine)
         if shares := [
             e.values["others_cpu"] for e in entries if "others_cpu" in e.values and not e.is_simulated

@@ -1,9 +1,10 @@
-"""The two large figures that open a report on a bootstrap, and the README's figure."""
+"""The large figures that open a report on a bootstrap or a failure. The manual shows some of them."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from math import inf
+from operator import attrgetter
 from statistics import median
 from textwrap import fill
 from typing import TYPE_CHECKING, Any
@@ -22,7 +23,8 @@ from rapid._tools.bench.plots import (
     render_svg,
     trace_sizes,
 )
-from rapid._tools.bench.results import BEGIN
+from rapid._tools.bench.results import BEGIN, crash
+from rapid._tools.bench.runs import Run
 from rapid._tools.bench.sections import Cell, Section
 from rapid._tools.bench.store import OK
 from rapid._tools.bench.tables import format_number
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 _TIME = "bootstrap_seconds"
+_FAILURES = {"crash": "killed", "freeze": "frozen"}
 _WIDTH, _HEIGHT, _LINE = 7.0, 4.0, 0.26
 """The inches of a figure without its legend, and those of a line of the legend."""
 _PANEL_WIDTH = 5.0
@@ -44,8 +47,10 @@ _LETTERS = 62
 def plot_answer(section: Section) -> Iterator[Plot]:
     """Yield two plots of a bootstrap benchmark: time by cluster size, and the view sizes over time.
 
-    Yield nothing for other experiments.
+    Yield the view sizes of a crash or freeze, and nothing for other experiments.
     """
+    if section.conditions.experiment in _FAILURES and (plot := plot_removal(section.cells)):
+        yield plot
     if section.conditions.experiment not in START:
         return
     if timed := _list_timed(section):
@@ -61,7 +66,7 @@ def _plot_times(section: Section, cells: list[Cell]) -> Plot:
     panel = figure.subplots()
     legend = _draw_times(panel, section, cells, lambda cell: mark_label(cell.label, cells))
     is_wide = _scale_time_axis(panel, cells)
-    _finish(figure, panel, section, legend, "members", "seconds until all see all")
+    _finish(figure, panel, _name_section(section), legend, "members", "seconds until all see all")
     caption = (
         "Bootstrap time by size; lower is better. Points are medians of the successful runs, with a line from"
         f" minimum to maximum; {section.number_of_runs()} of each, {section.failed()} failed in all."
@@ -77,7 +82,7 @@ def plot_layouts(found: Sequence[Section], name: Callable[[str], str] = str) -> 
     timed = [(section, cells) for section in found if (cells := _list_timed(section))]
     if not timed:
         return None
-    figure = create_figure(_PANEL_WIDTH * len(timed), _HEIGHT + 2 * _LINE)
+    figure = create_figure(max(_WIDTH, _PANEL_WIDTH * len(timed)), _HEIGHT + 2 * _LINE)
     panels = figure.subplots(1, len(timed), sharey=True, squeeze=False)[0]
     legend = dict[str, Any]()
     for panel, (section, cells) in zip(panels, timed, strict=True):
@@ -92,6 +97,43 @@ def plot_layouts(found: Sequence[Section], name: Callable[[str], str] = str) -> 
     )
     _scale_time_axis(panels[0], [cell for _, cells in timed for cell in cells])
     return render_svg(figure)
+
+
+def plot_removal(cells: Sequence[Cell], name: Callable[[Cell], str] = attrgetter("label")) -> Plot | None:
+    """Plot the size that each survivor of a crash or freeze sees over time, in the largest cluster.
+
+    Each series shows its run with the median time. Return None if no real run has succeeded.
+    """
+    cells = [cell for cell in cells if cell.used and cell.used[0].is_real and cell.used[0].at("killed")]
+    if not cells:
+        return None
+    nodes = max(cell.nodes for cell in cells)
+    runs = {name(cell): _choose_median(cell.used) for cell in cells if cell.nodes == nodes}
+    length = max(measure_length(run, "killed") for run in runs.values())
+    start, end = -0.05 * length, 1.08 * length
+    figure, legend = create_figure(_WIDTH, _HEIGHT), dict[str, Any]()
+    panel, alpha = figure.subplots(), max(0.15, nodes**-0.5)
+    for number, (label, run) in enumerate(runs.items()):
+        # the first series lies on top, so that no other hides it
+        style: dict[str, Any] = {"color": f"C{number}", "zorder": 2 + len(runs) - number}
+        for process in (process for process in run.members() if process.killed is None):
+            times, sizes = trace_sizes(process, find_time(run, "killed"), start, end, joins=False)
+            panel.step(times, sizes, where="post", alpha=alpha, rasterized=True, **style)
+        values = crash(run)
+        changes = f"{values['crash_views']:g} change" + "s" * (values["crash_views"] != 1)
+        label += f": {changes}, done after {format_number(values['crash_seconds'], 2)} s"
+        legend[label] = panel.plot([], [], linewidth=3, **style)[0]
+    panel.set_xlim(start, end)
+    panel.locator_params(axis="y", integer=True)
+    victims = sum(process.killed is not None for process in run.members())
+    title = run.layout.annotate(f"{victims} of {nodes:,} members are {_FAILURES[run.experiment]}")
+    _finish(figure, panel, title, legend, "seconds since the failure", "size of each survivor's view")
+    caption = "A line for each survivor. Of each series, the successful run with the median time is shown."
+    return Plot(render_svg(figure), caption, "removal")
+
+
+def _choose_median(runs: Sequence[Run]) -> Run:
+    return sorted(runs, key=lambda run: crash(run)["crash_seconds"])[len(runs) // 2]
 
 
 def _list_timed(section: Section) -> list[Cell]:
@@ -162,7 +204,7 @@ def _plot_sizes(section: Section, cells: list[Cell], begin: str) -> Plot:
         legend = {label: panel.plot([], [], color=color, linewidth=3)[0]} | legend
     panel.set(xlim=(0, end), ylim=(0, 1.05 * nodes))
     panel.locator_params(axis="y", integer=True)
-    _finish(figure, panel, section, legend, "seconds", "members in the view")
+    _finish(figure, panel, _name_section(section), legend, "seconds", "members in the view")
     caption = (
         f"The sizes that {nodes:,} members saw over time, with a line for each member. Fewer steps mean a"
         " more stable view. It shows one run of each series: the first successful one, or else a failed one."
@@ -170,8 +212,11 @@ def _plot_sizes(section: Section, cells: list[Cell], begin: str) -> Plot:
     return Plot(render_svg(figure), caption, "steps")
 
 
-def _finish(figure: Figure, panel: Axes, section: Section, legend: Mapping[str, Any], x: str, y: str) -> None:
-    title = section.qualify(name_case(section.cells[0].runs[0]))
+def _name_section(section: Section) -> str:
+    return section.qualify(name_case(section.cells[0].runs[0]))
+
+
+def _finish(figure: Figure, panel: Axes, title: str, legend: Mapping[str, Any], x: str, y: str) -> None:
     figure.suptitle(fill(title, _LETTERS), fontsize=_FONT, parse_math=False)
     _label_axes(panel, x, y)
     labels = [fill(label, _LETTERS - 6) for label in legend]

@@ -74,6 +74,15 @@ def cold_bootstrap_of_three(store: Store, session: int) -> None:
     store.end(store.begin(session, plan), OK, None, processes, moments)
 
 
+def crash_of_four(store: Store, session: int, system: str, seconds: float, number: int = 1) -> None:
+    """One is killed at 10; the others remove it half a second apart, the last after ``seconds``."""
+    processes = [process(each, (5.0, 4), (10.0 + seconds - each / 2, 3)) for each in range(3)]
+    processes.append(process(3, (5.0, 4), killed=10.0))
+    moments = [moment("killed", 10.0, {}), moment("agreed", 10.0 + seconds, {})]
+    plan = Plan("crash", system, "1", 4, number, SETTLE)
+    store.end(store.begin(session, plan), OK, None, processes, moments)
+
+
 def missing(store: Store, session: int, system: str) -> None:
     """It could not be built."""
     run = store.begin(session, Plan("bootstrap", system, "1", 3, 1, SETTLE))

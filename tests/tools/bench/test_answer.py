@@ -13,7 +13,7 @@ from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import FAILED, Plan
 from rapid._tools.bench.summary import summary
 
-from .fakes import ORIGIN, SETTLE, missing, moment, process, timed_bootstrap
+from .fakes import ORIGIN, SETTLE, crash_of_four, missing, moment, process, timed_bootstrap
 
 TIMED_OUT = "timed out after 70 s: 1 of 3 members see 3"
 
@@ -120,6 +120,31 @@ def test_a_timeout_is_drawn_at_its_limit_although_it_was_noticed_later(store, mo
     monkeypatch.setattr(answer_plots, "render_svg", figures.append)
     answer_plots.plot_layouts(read(store))
     assert [y for line in figures[0].axes[0].lines for y in line.get_ydata()] == [60.0]
+
+
+def test_a_crash_is_drawn_with_a_line_for_each_survivor_of_the_median_run(store, session, monkeypatch):
+    for number, seconds in enumerate((9, 2, 4)):
+        crash_of_four(store, session, "rapid", seconds, number)
+    figures = []
+    monkeypatch.setattr(answer_plots, "render_svg", figures.append)
+    assert [plot.name for plot in answer_plots.plot_answer(*read(store))] == ["removal"]
+    *lines, _legend = figures[0].axes[0].lines
+    assert [list(line.get_ydata()) for line in lines] == [[4, 3, 3]] * 3
+    assert [line.get_xdata()[1] for line in lines] == [4, 3.5, 3]
+
+
+def test_no_legend_or_label_leaves_its_picture(store, session, monkeypatch):
+    for system in ("rapid-embedded", "kinship-raised"):
+        finish(store, session, system, 2.0)
+        crash_of_four(store, session, system, 2.0)
+    fail(store, session, "memberlist")
+    figures = []
+    monkeypatch.setattr(answer_plots, "render_svg", figures.append)
+    answer_plots.plot_layouts(read(store))
+    assert [plot for section in read(store) for plot in answer_plots.plot_answer(section)]
+    for figure in figures:
+        figure.draw_without_rendering()
+        assert all(figure.bbox_inches.contains(*corner) for corner in figure.get_tightbbox().corners())
 
 
 def test_two_timeouts_have_no_ratio(store, session):

@@ -1,6 +1,7 @@
 """``make paper``: its plan, the report, and the tables of the docs."""
 
 import argparse
+import re
 from dataclasses import replace
 
 import pytest
@@ -18,7 +19,7 @@ from rapid._tools.bench.meter import Moment
 from rapid._tools.bench.store import FAILED, MISSING, OK, SPOILED, Plan, Store
 from rapid._tools.bench.tables import format_number
 from rapid.cli import bench
-from tests.tools.bench.fakes import ORIGIN, bootstrap_of_three, missing
+from tests.tools.bench.fakes import ORIGIN, bootstrap_of_three, crash_of_four, missing
 
 
 def open_store(out, part):
@@ -103,6 +104,17 @@ class TestReport:
         svg = (tmp_path / "bootstrap.svg").read_text()
         assert (svg.count("memberlist"), svg.count("rapid-embedded")) == (1, 0)
         assert svg.index("one process for each member") < svg.index("50 members in each process")
+
+    def test_the_picture_of_the_readme_shows_the_runs_of_its_table(self, tmp_path):
+        for part, system, seconds in (
+            ("plain", "rapid-embedded", 2), ("peers", "kinship-raised", 7), ("peers", "zookeeper", 9)
+        ):  # fmt: skip
+            with open_store(tmp_path, part) as store:
+                crash_of_four(store, store.session(ORIGIN), system, seconds)
+        copy_plots(tmp_path, tmp_path)
+        legend = re.findall(r">(\w+): 1 change, done after (\d+) s<", (tmp_path / "removal.svg").read_text())
+        assert legend == [("Rapid", "2"), ("kinship", "7")]
+        assert "| seconds to remove a killed tenth of 4 members | 2 | - | 7 |" in report(tmp_path)[0]
 
     def test_the_restart_among_five_has_its_own_row(self, tmp_path):
         with open_store(tmp_path, "peers") as store:
@@ -221,7 +233,8 @@ def test_a_bootstrap_has_the_same_value_in_every_table(tmp_path, name):
     add_times(tmp_path, "setups", "rapid-embedded", [3], plan.RECOMMENDED)
     add_times(tmp_path, "setups", "rapid-embedded", [4], replace(plan.RECOMMENDED, seeds="all"))
     one, three, *_ = TABLES[name](Results.read(tmp_path)).rows
-    assert (one[1].values, one[-1].values, three[1].values) == ([2], [1], [3])
+    assert (one[1].values, three[1].values) == ([2], [3])
+    assert name == "headline" or one[-1].values == [1]
 
 
 def test_a_system_that_times_out_runs_once_at_that_size_and_set_up(tmp_path, monkeypatch):
@@ -253,31 +266,19 @@ class TestPages:
     def test_only_marked_tables_with_results_are_replaced(self, tmp_path):
         add_bootstrap(tmp_path, "plain", "rapid-embedded")
         page = tmp_path / "page.md"
-        marked = (
-            f"<!-- figures: {name} -->\nold {name}\n<!-- end -->" for name in ("machine", "peers", "calls")
-        )
+        marked = (f"<!-- figures: {name} -->\nold {name}\n<!-- end -->" for name in ("peers", "calls"))
         page.write_text("\n\nProse.\n\n".join(marked))
-        assert rewrite_pages(Results.read(tmp_path), [page]) == ["machine", "calls"]
+        assert rewrite_pages(Results.read(tmp_path), [page]) == ["calls"]
         text = page.read_text()
         assert "| warm bootstrap of 3, s | 2.5 |" in text
         assert "`make paper PARTS=plain`" in text
-        assert [text.count(each) for each in ("Prose.", "Abacus", "aaaa", "old ")] == [2, 1, 1, 2]
-        assert "old machine" in text, "the table that stays was not measured on the new commit"
+        assert [text.count(each) for each in ("Prose.", "Abacus", "aaaa", "old ")] == [1, 1, 1, 1]
         rewrite_pages(Results.read(tmp_path), [page])
         assert page.read_text() == text
 
-    def test_the_machine_is_stated_once_when_all_tables_are_replaced(self, tmp_path):
-        add_bootstrap(tmp_path, "plain", "rapid-embedded")
-        page = tmp_path / "page.md"
-        page.write_text(
-            "".join(f"<!-- figures: {name} -->\nold\n<!-- end -->\n" for name in ("machine", "peers"))
-        )
-        assert rewrite_pages(Results.read(tmp_path), [page]) == []
-        assert [page.read_text().count(each) for each in ("Commit aaaa", "aaaa", "old\n")] == [1, 1, 0]
-
     def test_each_marker_in_the_docs_has_a_table_of_its_own(self):
         names = [match["name"] for page in command.PAGES for match in MARKED.finditer(page.read_text())]
-        assert len(names) == len(set(names) & {*TABLES, "machine"})
+        assert len(names) == len(set(names) & {*TABLES})
 
 
 class TestPlan:
