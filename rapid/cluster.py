@@ -113,9 +113,9 @@ class Cluster(Lifetime):
             :meth:`start` runs the check first.
         announce_age: Whether to publish the view in which this member joined, which makes it eligible for
             ``view.leader(oldest=True)``. This costs one extra view change after each join.
-        share_gil: Whether the library may shorten the interpreter's switch interval while the application
-            starves the library's thread of the GIL. Passing False to one member disables this for the whole
-            process.
+        share_gil: Whether the library may shorten the interpreter's switch interval, and pause the event
+            loop for up to 5 ms, while the application starves the library's thread of the GIL. Passing False
+            to one member disables this for the whole process.
 
     Raises:
         EndpointError: An address is not valid.
@@ -204,7 +204,8 @@ class Cluster(Lifetime):
 
         Returns:
             The first view that this member is in. While a new cluster only grows, this call waits for a view
-            with ``bootstrap_expect`` members. An established cluster may have fewer.
+            with ``bootstrap_expect`` members. An established cluster may have fewer. A member that resumes
+            from a ``state`` file returns its stored view, and may not be ready yet.
 
         Raises:
             BindError: The member cannot listen on the address.

@@ -43,7 +43,7 @@ def test_the_first_program_follows_two_joins_and_a_kill():
 async def test_the_second_program_keeps_a_client_for_each_member():
     pool = {}
     async with rapid.Cluster("127.0.0.1:0") as first:
-        define("README.md", "keep_connections")(first, pool)
+        define("docs/guides/membership.md", "keep_clients")(first, pool)
         async with rapid.Cluster("127.0.0.1:0", seeds=[first.endpoint]) as second:
             client = await until(lambda: pool.get(second.endpoint), within=300)
         await until(lambda: client.is_closed)

@@ -46,6 +46,11 @@ async def a_cluster_with_a_secret(bench: PageRunner) -> None:
     await _member(bench, bench.address("10.0.0.5:7400"), tls=rapid.TLS.from_environment())
 
 
+async def a_running_member(bench: PageRunner) -> None:
+    """The name ``cluster`` is a member that has started."""
+    bench.names["cluster"] = await bench.stack.enter_async_context(rapid.Cluster("127.0.0.1:0"))
+
+
 async def a_shell_with_seeds(bench: PageRunner) -> None:
     """The variable SEEDS, as the commands of the recipes set it."""
     bench.stack.enter_context(mock.patch.dict(os.environ, SEEDS="127.0.0.1:7400"))

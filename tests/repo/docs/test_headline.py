@@ -1,6 +1,7 @@
 """The README's headline figures are those of the performance page."""
 
 import re
+from collections import defaultdict
 
 import pytest
 
@@ -11,34 +12,30 @@ from benchmarks.paper.tables import Figure
 
 from .blocks import ROOT
 
-NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
 RANGE = re.compile(r" \([\d.,]+ to [\d.,]+\)")
+SYSTEMS = {"Rapid": "rapid", "memberlist": "memberlist", "kinship": "kinship-raised"}
 
 
-def read_tables(text):
-    """Return the cells of each marked table, by row, without the header and the first column."""
-    return [
-        [line.split("|")[2:-1] for line in match["content"].splitlines() if line.startswith("| ")][1:]
-        for match in MARKED.finditer(text)
-    ]
+def list_comparisons(text):
+    """Yield the medians of each quantity in the marked tables, by system."""
+    for match in MARKED.finditer(RANGE.sub("", text)):
+        lines = (line for line in match["content"].splitlines() if line.startswith("| "))
+        header, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in lines)
+        yield from (dict(zip(header[1:], row[1:], strict=True)) for row in rows)
+        groups = defaultdict(dict)  # from rows that are named "case, system"
+        for name, *cells in rows:
+            case, _, system = name.rpartition(", ")
+            for column, cell in enumerate(cells):
+                groups[case, column][system] = cell
+        yield from groups.values()
 
 
 def is_repeated(readme, page):
-    """Return whether the page repeats each column of the README's table."""
-    (headline,) = read_tables(readme)
-    assert headline
-    return all(has_figures(page, NUMBER.findall("".join(cells))) for cells in zip(*headline, strict=True))
-
-
-def has_figures(page, figures):
-    """Return whether one row or column of the page has all these medians, in their order."""
-    assert figures
-    for rows in read_tables(page):
-        for cells in (*rows, *zip(*rows, strict=True)):
-            left = (figure for cell in cells for figure in NUMBER.findall(RANGE.sub("", cell)))
-            if all(figure in left for figure in figures):
-                return True
-    return False
+    """Return whether the page repeats each row of the README's table."""
+    rows = [row for row in list_comparisons(readme) if row.keys() <= SYSTEMS.keys()]
+    assert rows
+    wanted = ({(SYSTEMS[name], cell) for name, cell in row.items()} for row in rows)
+    return all(any(row <= found.items() for found in list_comparisons(page)) for row in wanted)
 
 
 def test_the_headline_figures_are_those_of_the_performance_page():
@@ -50,12 +47,12 @@ def test_the_headline_figures_are_those_of_the_performance_page():
 
 
 @pytest.mark.parametrize(
-    ("bootstrap", "crash", "expected"),
-    [("0.9", "1.8", True), ("0.9", "1.7", False), ("1.8", "0.9", False), ("0.9", "14", False)],
+    ("ours", "theirs", "expected"),
+    [("1.8", "14", True), ("1.7", "14", False), ("14", "1.8", False), ("0.9", "14", False)],
 )
-def test_the_check_finds_a_figure_that_differs(bootstrap, crash, expected):
-    readme = f"| quantity | result |\n|---|---|\n| forming 100 | {bootstrap} s |\n| crash | {crash} s |"
-    page = "| | rapid | other |\n|---|---|---|\n| bootstrap | 0.9 | 4 |\n| crash | 1.8 (1.7 to 2) | 14 |"
+def test_the_check_finds_a_figure_that_differs(ours, theirs, expected):
+    readme = f"| | Rapid | memberlist |\n|---|---|---|\n| crash | {ours} | {theirs} |"
+    page = "| | rapid | memberlist |\n|---|---|---|\n| bootstrap | 0.9 | 4 |\n| crash | 1.8 (1.7 to 2) | 14 |"
     marked = (f"<!-- figures: name -->\n{table}\n<!-- end -->" for table in (readme, page))
     assert is_repeated(*marked) == expected
 

@@ -73,7 +73,7 @@ def test_the_recipes_of_the_guide_follow_a_gap():
         client = await network.add(votes=False)
         balancer = balance(client)
         keep_connections(client, pool, connect)
-        define("README.md", "keep_connections")(client, clients)
+        define("docs/guides/membership.md", "keep_clients")(client, clients)
         network.spawn(client, keep_proxy_current(client, reload))
         assert sorted(balancer.pick() for _ in range(3)) == ["a", "b", "c"]
         await miss_a_crash(network, voters, client)
@@ -88,12 +88,12 @@ def test_the_recipes_of_the_guide_follow_a_gap():
     VirtualNetwork().run(main)
 
 
-def test_the_pool_of_the_readme_has_a_client_before_joined_runs():
+def test_the_pool_of_the_guide_has_a_client_before_joined_runs():
     async def main(network):
         (first, second, _), pool = await network.start(3), {}
-        define("README.md", "keep_connections")(first, pool)
+        define("docs/guides/membership.md", "keep_clients")(first, pool)
         assert not pool
-        client = define("README.md", "get_client")(pool, second.me)
+        client = define("docs/guides/membership.md", "get_client")(pool, second.me)
         await network.until(lambda: len(pool) == 3)
         assert pool[second.endpoint] is client
         await second.leave()

@@ -1,4 +1,4 @@
-"""The pools of the README and of the guide, in three uvicorn processes."""
+"""The pools of the guide, in three uvicorn processes."""
 
 import sys
 from contextlib import ExitStack, suppress
@@ -16,7 +16,7 @@ import asyncio, contextlib, sys, types
 import fastapi, httpx, rapid, uvicorn
 from rapid.integrations.fastapi import lifespan
 
-readme, guide, port, listen, *seeds = sys.argv[1:]
+on_demand, lasting, port, listen, *seeds = sys.argv[1:]
 clients, streams, served, http = {}, {}, set(), httpx.AsyncClient(timeout=None)
 member = lifespan(lambda: rapid.Cluster(listen, seeds=seeds, metadata={"url": f"http://127.0.0.1:{port}"}))
 
@@ -28,9 +28,9 @@ async def connect(peer):
 @contextlib.asynccontextmanager
 async def live(app):
     async with member(app) as state:
-        exec(readme, globals())
-        keep_connections(state["rapid_cluster"], clients)
-        exec(guide, globals())
+        exec(on_demand, globals())
+        keep_clients(state["rapid_cluster"], clients)
+        exec(lasting, globals())
         tasks = keep_connections(state["rapid_cluster"], streams, connect)
         await asyncio.sleep(0.5)  # the peers see it join, and are refused
         yield state
@@ -70,8 +70,10 @@ def test_replicas_that_start_and_restart_one_by_one_reach_both_peers(monkeypatch
     monkeypatch.setenv("no_proxy", "*")
     ports, seeds = sorted(free_ports(3)), free_endpoints(3)
     recipes = [
-        next(block.code for block in python(ROOT / page) if "def keep_connections" in block.code)
-        for page in ("README.md", "docs/guides/membership.md")
+        next(
+            block.code for block in python(ROOT / "docs/guides/membership.md") if f"def {name}" in block.code
+        )
+        for name in ("keep_clients", "keep_connections")
     ]
 
     def get(port, path):
