@@ -7,7 +7,7 @@ PYTEST_FLAGS ?=
 # processes that share the tests; four keep two cores busy, since many tests wait. 0: all in one, for a debugger
 WORKERS ?= 4
 # the parts that `make test-rest` runs; see tests/support/parts.py
-REST ?= library project simulated real
+REST ?= library project slow
 OPTIONS ?=
 # the systems that `make types` checks after this one
 OTHER_PLATFORMS ?= win32 darwin

@@ -67,7 +67,7 @@ verify-cases: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest $(IN_PARALLEL) -m '$(CASES)' --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
 
 verify-properties: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest $(IN_PARALLEL) --with-long -m 'hypothesis and not verify' --hypothesis-profile verify \
+	$(BIN)/python -m pytest $(IN_PARALLEL) -m 'hypothesis and not verify' --hypothesis-profile verify \
 		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
 
 # measuring makes the longest tests slower than their usual timeout
@@ -75,7 +75,7 @@ verify-properties: $(VENV)/.installed-dev
 coverage: $(VENV)/.installed-dev
 	rm -rf build/coverage
 	mkdir -p build/coverage
-	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --with-long --timeout 600 $(PYTEST_FLAGS) \
+	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --timeout 600 $(PYTEST_FLAGS) \
 		tests/overlay tests/detection tests/consensus tests/protocol
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage json --quiet -o build/coverage/report.json

@@ -28,7 +28,7 @@ from _pytest.runner import runtestprotocol
 from scripts.mutation.mutants import Variant
 
 OPTIONS = (
-    *("-qq", "--no-header", "--hypothesis-profile=mutants", "--with-long", "--assert=plain", "--timeout=0"),
+    *("-qq", "--no-header", "--hypothesis-profile=mutants", "--assert=plain", "--timeout=0"),
     *("-p", "no:cacheprovider", "-p", "no:unraisableexception"),
 )
 VARIABLES = {

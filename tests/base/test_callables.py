@@ -260,6 +260,7 @@ def test_a_detector_with_a_slip_is_printed_without_a_logging_configuration():
     assert DETECTOR_REPLACED in run_python("-c", code).stderr
 
 
+@pytest.mark.slow
 def test_a_plain_check_that_hangs_once_does_not_hold_up_the_next():
     released, calls = threading.Event(), []
 

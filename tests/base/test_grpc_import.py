@@ -74,12 +74,14 @@ def forking(before: str = "", **environment: str) -> subprocess.CompletedProcess
     return run_command(*command, timeout=50, env=with_more, check=False)
 
 
+@pytest.mark.slow
 def test_children_beside_a_member_all_end_well_and_it_stays_one() -> None:
     done = forking()
     assert done.stdout == "None\n2 2 {0: 245}\n", done.stderr
     assert done.stderr == ""
 
 
+@pytest.mark.verify
 def test_children_end_well_where_the_application_has_imported_grpc_with_the_variable() -> None:
     done = forking("import grpc\n", **{VARIABLE: "0"})
     assert done.stdout == "0\n2 2 {0: 245}\n", done.stderr
@@ -141,6 +143,7 @@ def test_a_child_forked_while_the_application_uses_grpc_is_told_what_to_do(use: 
     assert "after the fork" in after
 
 
+@pytest.mark.slow
 def test_a_child_forked_once_the_application_has_closed_its_channel_may_have_a_member() -> None:
     use = USES[0] + "; until_named(); channel.close(); del channel; import gc; gc.collect()"
     assert used("rapid._member.runtime.member_run", "grpc", use) == ["2", "2"]
@@ -216,6 +219,7 @@ def test_a_fork_is_safe_with_an_older_grpc_or_without_its_fork_support(
     assert is_safe(version, value, was_imported=was_imported) is safe
 
 
+@pytest.mark.slow
 def test_no_module_imports_grpc_but_the_one() -> None:
     importing = set()
     for file in (ROOT / "rapid").rglob("*.py"):

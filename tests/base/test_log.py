@@ -454,6 +454,7 @@ def test_a_forked_child_logs_too() -> None:
     assert done.stderr == "ERROR:rapid:of the parent\nERROR:rapid:of the child\n"
 
 
+@pytest.mark.slow
 def test_a_member_whose_log_output_nobody_reads_stays_in_the_cluster() -> None:
     """Its log is full of debug lines; it goes on to answer, and its calls return."""
     read, write = os.pipe()
@@ -480,6 +481,7 @@ def test_a_member_whose_log_output_nobody_reads_stays_in_the_cluster() -> None:
     assert (done.returncode, done.stderr) == (0, "2")
 
 
+@pytest.mark.slow
 def test_a_quiet_member_does_not_load_structlog() -> None:
     done = run(
         "import asyncio, sys, rapid\n"
@@ -492,6 +494,7 @@ def test_a_quiet_member_does_not_load_structlog() -> None:
     assert done.returncode == 0
 
 
+@pytest.mark.slow
 def test_an_agent_drops_nothing_while_its_first_warning_loads_the_renderer() -> None:
     done = run(
         "from rapid._tools.agent.log_lines import printed_log\n"

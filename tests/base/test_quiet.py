@@ -197,6 +197,7 @@ def run(program: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
     return run_command(*command, timeout=55, env=plain, text=False, check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "events"),
     [
@@ -234,6 +235,7 @@ def test_a_program_can_silence_errors_too() -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")
 
 
+@pytest.mark.slow
 def test_the_programs_above_print_their_log_once_logging_is_configured() -> None:
     """Once the application has said where: on standard error, and nothing on standard output."""
     done = run("import logging\nlogging.basicConfig(level=logging.INFO)\n" + BLOCKING)
@@ -252,6 +254,7 @@ def test_the_programs_above_print_their_log_once_logging_is_configured() -> None
     assert "ValueError: a callback" in lines
 
 
+@pytest.mark.slow
 def test_nothing_is_printed_when_tls_handshakes_fail(tmp_path: Path) -> None:
     done = run(TLS_AND_PLAIN, str(Path(__file__).parents[2]), str(tmp_path))
     assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")

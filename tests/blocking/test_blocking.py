@@ -192,6 +192,7 @@ def test_many_threads_can_wait_at_once() -> None:
             assert {future.result().version for future in waiting} == {2}
 
 
+@pytest.mark.slow
 def test_the_last_of_three_members_can_force_a_new_cluster() -> None:
     a = member(quorum_timeout=0.2)
     a.start()
@@ -376,6 +377,7 @@ def test_each_forked_worker_can_start_a_member_of_its_own() -> None:
     assert done.stdout == "1\n", done.stderr
 
 
+@pytest.mark.slow
 def test_after_a_fork_every_call_of_an_inherited_member_raises() -> None:
     # a fork of a process with threads is warned of by newer Pythons, and is what this is about
     done = run_python("-W", "ignore::DeprecationWarning", "-c", FORK, timeout=40, check=False)

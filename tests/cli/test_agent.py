@@ -166,6 +166,7 @@ def test_the_log_for_people_has_one_printable_line_for_each_event(capsys: pytest
     assert traceback[-1] == "ValueError: of a peer"
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_a_policy_that_somebody_chose_stays() -> None:
     # on a loaded machine this policy gets hardly any CPU time: too little for imports or an orderly exit

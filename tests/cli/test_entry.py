@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from tests.support.markers import SLOW
 from tests.support.processes import started
 
 WATCHED = """
@@ -38,7 +39,7 @@ def finished(*arguments: str) -> tuple[int, str, str]:
         return process.returncode, out, err
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=SLOW)])
 def test_an_agent_that_leaves_ends_without_taking_the_interpreter_apart(number: signal.Signals) -> None:
     with watched("agent", "--listen", "127.0.0.1:0", "--settings", "local") as process:
         assert process.stdout is not None
@@ -62,7 +63,9 @@ def test_an_agent_that_cannot_listen_says_so_and_has_status_1() -> None:
     assert out == "collecting True True\n"
 
 
-@pytest.mark.parametrize("arguments", [["agent", "--listen", "nowhere"], ["agent", "--settings", "moon"]])
+@pytest.mark.parametrize(
+    "arguments", [pytest.param(["agent", "--listen", "nowhere"], marks=SLOW), ["agent", "--settings", "moon"]]
+)
 def test_bad_arguments_of_an_agent_have_status_2(arguments: list[str]) -> None:
     status, _, err = finished(*arguments)
     assert status == 2

@@ -119,6 +119,7 @@ async def test_each_step_of_a_rotation_can_be_checked_as_the_manual_says(status,
         assert await refusing(old, new) == {str(a.endpoint)}
 
 
+@pytest.mark.slow
 async def test_a_member_answers_before_it_joins_and_while_its_loop_is_blocked(capsys):
     cluster = Cluster(ANY, settings=LOCAL)
     try:
@@ -167,6 +168,7 @@ async def test_a_malformed_answer_is_a_finding(status, spoil):
         assert (code, "not the status" in said) == (3, True)
 
 
+@pytest.mark.slow
 async def test_a_report_is_bounded_and_names_stay_text(status, monkeypatch):
     async with (
         members(1, cluster_name="shop") as (a,),

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.markers import SLOW
 from tests.support.processes import run_python
 from tests.support.waiting import wait_until
 
@@ -53,6 +54,7 @@ def test_errors_that_nobody_reads_leave_the_status_and_the_output_alone() -> Non
     assert (done.returncode, done.stdout[:6]) == (0, b"rapid ")
 
 
+@pytest.mark.slow
 def test_a_demo_that_is_looked_at_for_a_moment() -> None:
     process = rapid("demo", "--nodes", "3", "--kill", "1", stdout=subprocess.PIPE)
     assert process.stdout is not None
@@ -71,7 +73,9 @@ def test_a_full_disk_is_said_in_one_line(arguments: list[str]) -> None:
     assert process.returncode == 1
 
 
-@pytest.mark.parametrize("closed", [[0], [1], [2], [0, 1, 2]], ids=str)
+@pytest.mark.parametrize(
+    "closed", [[0], [1], pytest.param([2], marks=SLOW), pytest.param([0, 1, 2], marks=SLOW)], ids=str
+)
 def test_streams_that_are_closed_from_the_start(closed: list[int]) -> None:
     program = (
         f"import os, sys\nfor one in {closed}: os.close(one)\n"
@@ -90,6 +94,7 @@ def test_what_the_encoding_of_the_output_has_not_is_an_escape() -> None:
     assert rb"m\xfcller:1" in said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("jobs", ["1", "2"])
 def test_ctrl_c(jobs: str) -> None:
     # a study tells on standard error, now and then, how far it is; this one has many small clusters
@@ -124,6 +129,7 @@ def full_pipe() -> tuple[int, int]:
     return reading, writing
 
 
+@pytest.mark.slow
 def test_output_that_nobody_reads_does_not_hold_up_ctrl_c() -> None:
     reading, writing = os.pipe()
     process = rapid("overlay", stdin=subprocess.PIPE, stdout=writing)
@@ -141,6 +147,7 @@ def test_output_that_nobody_reads_does_not_hold_up_ctrl_c() -> None:
     os.close(writing)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 def test_a_demo_that_nobody_reads_ends_at_a_signal(number: signal.Signals) -> None:
     reading, writing = full_pipe()

@@ -64,6 +64,7 @@ def test_members_that_proposed_nothing_are_named_below_the_table(rapid_simulate:
     assert out.splitlines()[-1] == f"H=9 L=4 F=9: {silent} of 140 members proposed nothing"
 
 
+@pytest.mark.slow
 def test_the_spectrum_table(rapid_simulate: Run) -> None:
     status, out, _ = rapid_simulate("spectrum", *SMALL["spectrum"])
     lines = out.splitlines()
@@ -77,6 +78,7 @@ def test_the_spectrum_table(rapid_simulate: Run) -> None:
     assert [row["nodes"] for row in rows] == [30, 20]
 
 
+@pytest.mark.slow
 def test_the_cost_table(rapid_simulate: Run) -> None:
     status, out, _ = rapid_simulate("costs", *SMALL["costs"])
     assert status == 0
@@ -131,6 +133,7 @@ def test_the_load_table(rapid_simulate: Run) -> None:
     assert [(row["nodes"], row["voters"]) for row in rows] == [(6, 0), (6, 3), (5, 0), (5, 3)]
 
 
+@pytest.mark.slow
 @ALL
 def test_json_is_the_same_in_several_processes(study: str, rapid_simulate: Run) -> None:
     alone = rapid_simulate(study, *SMALL[study], "--json", "--seed", "4")
@@ -142,6 +145,7 @@ def test_json_is_the_same_in_several_processes(study: str, rapid_simulate: Run) 
     assert shown["rows"] != json.loads(rapid_simulate(study, *SMALL[study], "--json")[1])["rows"]
 
 
+@pytest.mark.slow
 @ALL
 def test_plot(study: str, rapid_simulate: Run, tmp_path: Path) -> None:
     first, again = tmp_path / "first.svg", tmp_path / "again.svg"

@@ -51,6 +51,7 @@ def judge(tmp_path, monkeypatch):
     return judge
 
 
+@pytest.mark.slow
 def test_the_tests_that_run_and_those_that_are_listed_are_all(judge, tmp_path, capfd):
     assert judge()
     assert "of 11 tests, 1 run, 4 use private names, 3 are in behaviour.toml, 3 are" in capfd.readouterr().out
@@ -72,6 +73,7 @@ def test_the_tests_that_run_and_those_that_are_listed_are_all(judge, tmp_path, c
     }
 
 
+@pytest.mark.slow
 def test_a_case_that_the_pruning_takes_unnoticed_fails_the_check(judge, capfd):
     assert not judge(LOSING)
     assert "lost: tests/test_a.py::test_cases[Feed] " in capfd.readouterr().out

@@ -6,6 +6,7 @@ import pytest
 
 from rapid.consensus.instance import Instance
 from rapid.consensus.statements import Rank
+from tests.support.markers import SLOW, slow_for
 
 from . import mutants
 from .acts import A, B, in_turn, proposals
@@ -36,12 +37,12 @@ TWICE = (Rank(2, 0), Rank(3, 0))
 @pytest.mark.parametrize(
     ("pattern", "ranks"),
     [
-        ("abb", in_turn(2, 3)),
+        pytest.param("abb", in_turn(2, 3), marks=SLOW),
         ("bab", in_turn(2, 3)),
-        ("*bb", in_turn(2, 2)),
-        ("***", TWICE),
+        pytest.param("*bb", in_turn(2, 2), marks=SLOW),
+        pytest.param("***", TWICE, marks=SLOW),
         ("****", in_turn(2)),
-        ("*****", in_turn(2)),
+        pytest.param("*****", in_turn(2), marks=SLOW),
         pytest.param("***", in_turn(2, 3), marks=verify),
         pytest.param("abbb", in_turn(2, 3), marks=verify),
         pytest.param("abbb", TWICE, marks=verify),
@@ -91,7 +92,20 @@ SPLITS: list[tuple[type[Instance], str, tuple[Rank, ...]]] = [
 ]
 
 
-@pytest.mark.parametrize(("mutant", "pattern", "ranks"), SPLITS, ids=name)
+@pytest.mark.parametrize(
+    ("mutant", "pattern", "ranks"),
+    slow_for(
+        SPLITS,
+        "LateFastVote",
+        "PickIgnoresCount",
+        "PickIgnoresVotes",
+        "PickIgnoresVrank",
+        "PromiseCountedTwice",
+        "PromisesLower",
+        (mutants.FastQuorumOneShort, "aabbb", in_turn(2)),
+    ),
+    ids=name,
+)
 def test_the_search_finds_planted_bugs_that_split_a_decision(
     mutant: type[Instance], pattern: str, ranks: tuple[Rank, ...]
 ) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from rapid.consensus.instance import Instance
 from rapid.consensus.statements import FAST, NO_RANK, Promise, Rank, Vote
+from tests.support.markers import SLOW
 
 from . import mutants
 from .acts import A, B, clone, essence, full_state, in_turn, proposals
@@ -63,8 +64,8 @@ def sort_alike(traces: list[Trace], search: Search) -> tuple[Trace, ...]:
     ("pattern", "ranks"),
     [
         ("*b", TWO),
-        ("abb", ONE),
-        ("***", ONE),
+        pytest.param("abb", ONE, marks=SLOW),
+        pytest.param("***", ONE, marks=SLOW),
         ("baa", ()),
         pytest.param("abbb", ONE, marks=verify),
         pytest.param("b**b", ONE, marks=verify),
@@ -110,7 +111,7 @@ def test_sorting_interchangeable_members_loses_no_state(pattern: str, ranks: tup
     ("pattern", "ranks", "watch"),
     [
         pytest.param("*b", TWO, RULES, id="two members, all rules"),
-        pytest.param("abb", ONE, RULES, id="three members, all rules"),
+        pytest.param("abb", ONE, RULES, id="three members, all rules", marks=SLOW),
         pytest.param("abb", TWO, AGREEMENT, marks=verify, id="three members, two rounds, agreement"),
     ],
 )
@@ -158,7 +159,7 @@ def test_members_without_a_vote_change_nothing(pattern: str, ranks: tuple[Rank, 
     assert plain_traces_of(mixed, search) == plain_traces_of(alone, search)
 
 
-@pytest.mark.parametrize(("pattern", "ranks"), [("*b", TWO), ("abb", ONE)], ids=name)
+@pytest.mark.parametrize(("pattern", "ranks"), [("*b", TWO), pytest.param("abb", ONE, marks=SLOW)], ids=name)
 def test_messages_that_the_search_does_not_deliver_have_no_effect(
     pattern: str, ranks: tuple[Rank, ...]
 ) -> None:

@@ -99,6 +99,7 @@ def path(tmp_path):
     return execute(tmp_path / "tables.sqlite", SCHEMA + ROWS)
 
 
+@pytest.mark.slow
 async def test_a_new_leader_with_its_own_database_moves_only_the_shards_of_the_old_one(service, tmp_path):
     for n in range(3):
         await service.add(execute(tmp_path / f"{n}.sqlite", SCHEMA + ROWS), capacity=2)
@@ -113,6 +114,7 @@ async def test_a_new_leader_with_its_own_database_moves_only_the_shards_of_the_o
     assert set(service.starts - starts) == {shard for shard in before if before[shard] is leader} != set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["end", "leave"])
 async def test_state_follows_a_shard_from_the_only_leader_to_a_member_without_a_database(service, path, how):
     leader = await service.add(path, capacity=6)
@@ -125,6 +127,7 @@ async def test_state_follows_a_shard_from_the_only_leader_to_a_member_without_a_
     assert block.owner("s0").endpoint == follower.endpoint
 
 
+@pytest.mark.slow
 async def test_shards_come_and_go_on_request_and_a_failure_keeps_the_plan(service, path, caplog, monkeypatch):
     monkeypatch.setattr(planner, "WARN_AFTER", 0)
     block = service.blocks[follower := await service.add()]

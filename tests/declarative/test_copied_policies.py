@@ -60,6 +60,7 @@ def test_an_example_policy_is_solved_as_by_trying_everything(policy: str) -> Non
     solve()
 
 
+@pytest.mark.slow
 @given(MEMBERS, SHARDS, st.permutations(range(9)), st.integers(2, 9))
 @settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
 def test_example_policies_can_be_combined(members: Rows, shards: Rows, order: list[int], count: int) -> None:

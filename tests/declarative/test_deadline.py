@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from rapid import StateError
 from rapid.declarative import DataError, Model, SolveTimeout, program, solver
+from tests.support.markers import SLOW
 
 from .policies import BALANCE, CAPACITY, FEWEST_MOVES, Tables
 from .test_oracle import database
@@ -101,7 +102,7 @@ def test_the_solver_has_a_memory_limit():
     assert read_proc(solver_pid(), "limits", "Max address space") <= 640 << 20
 
 
-@pytest.mark.parametrize("fault", [signal.SIGSTOP, signal.SIGKILL])
+@pytest.mark.parametrize("fault", [pytest.param(signal.SIGSTOP, marks=SLOW), signal.SIGKILL])
 def test_a_solver_that_hangs_or_dies_is_replaced(fault):
     with cluster(3, 9, 10**12) as db:
         model = Model(db, CAPACITY + BALANCE)

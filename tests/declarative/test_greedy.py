@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from unittest.mock import patch
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -28,6 +29,7 @@ def greedy(oracle: Oracle, values: list[object]) -> Worth | None:
     return None if violated else worth
 
 
+@pytest.mark.slow
 @given(rows=tables(), policy=policies())
 @settings(max_examples=100, deadline=None, suppress_health_check=list(HealthCheck))
 def test_a_plan_without_time_is_as_good_as_a_greedy_one(rows: Tables, policy: str) -> None:
@@ -56,6 +58,7 @@ def fits(loads: list[int], capacities: list[int]) -> bool:
     return min(room) >= 0
 
 
+@pytest.mark.slow
 @given(
     loads=st.lists(st.integers(5, 9), min_size=20, max_size=40),
     capacities=st.lists(st.integers(5, 50), min_size=10, max_size=20),

@@ -9,6 +9,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.support.markers import slow_except
+
 from .test_oracle import agrees
 
 SCHEMA = """
@@ -123,7 +125,7 @@ def schedule(cluster: Cluster, names: set[str]) -> None:
         agrees(db, tried, ";\n".join(text for name, text in POLICIES.items() if name in names))
 
 
-@pytest.mark.parametrize("name", POLICIES)
+@pytest.mark.parametrize("name", slow_except(POLICIES, "node predicates", "capacity", "zones"))
 def test_each_policy_alone_is_solved_as_by_trying_everything(name: str) -> None:
     @given(CLUSTERS)
     @settings(max_examples=15, deadline=None, suppress_health_check=list(HealthCheck))
@@ -133,6 +135,7 @@ def test_each_policy_alone_is_solved_as_by_trying_everything(name: str) -> None:
     alone()
 
 
+@pytest.mark.slow
 @given(CLUSTERS)
 @settings(max_examples=15, deadline=None, suppress_health_check=list(HealthCheck))
 def test_all_policies_together_are_solved_as_by_trying_everything(cluster: Cluster) -> None:

@@ -20,6 +20,7 @@ from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.overlay.rings import backward_ring
+from tests.support.markers import slow_except, slow_for
 
 K, H, L = 10, 9, 3
 SIZES = range(3, 13)
@@ -115,7 +116,7 @@ def hold_for_all(views: Iterable[Configuration]) -> None:
         hold(view, rng)
 
 
-@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("size", slow_except(SIZES, 3, 4))
 def test_one_faulty_member_has_no_other_removed(size: int) -> None:
     hold_for_all(address_sets(size, 6))
 
@@ -127,7 +128,7 @@ def test_one_faulty_member_has_no_other_removed_in_a_thousand_address_sets(size:
     hold_for_all(address_sets(size, 1000))
 
 
-@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("size", slow_for(SIZES, 11))
 def test_one_faulty_member_has_no_other_removed_whichever_subjects_it_reports(size: int) -> None:
     """All subsets of its subjects, and all of its observers."""
     for view in address_sets(size, 1):
@@ -170,7 +171,7 @@ def test_a_member_that_one_process_follows_on_every_ring_has_two_observers() -> 
     hold(view, Random(1))
 
 
-@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("size", slow_except(SIZES, 3, 6))
 def test_a_member_that_all_its_observers_report_is_removed(size: int) -> None:
     """The counterpart: who crashed goes, with any addresses."""
     views = [*address_sets(size, 200), *([one_observer_of_all()] if size == 3 else [])]

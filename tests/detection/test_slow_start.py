@@ -10,6 +10,7 @@ from rapid import Settings
 from rapid.detection import slow_start
 from rapid.simulation import Uniform, World
 from tests.detection.monitor_harness import Bench, at
+from tests.support.markers import SLOW
 from tests.virtual.availability import tree
 from tests.virtual.availability.membership import form
 
@@ -130,7 +131,7 @@ def test_a_longer_interval_raises_the_gathering_that_starts_slowly(interval, sec
     assert slow_start.is_needed(seconds + 0.1, interval)
 
 
-@pytest.mark.parametrize("voters", [5, 66])
+@pytest.mark.parametrize("voters", [5, pytest.param(66, marks=SLOW)])
 def test_a_kill_is_noticed_promptly_while_most_observers_have_not_connected(voters):
     world = World(1, Settings.wan(), latency=Uniform(0.06, 0.08), trace_limit=0)
     members = [world.add(f"m{number}:7400", votes=number < voters) for number in range(66)]

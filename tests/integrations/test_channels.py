@@ -34,6 +34,7 @@ def layer(tmp_path):
         async_to_sync(one.close)()
 
 
+@pytest.mark.slow
 async def test_groups_and_channels_work_across_layers_in_order(layer):
     a, b = layer(), layer()
     here, there = await a.new_channel(), await b.new_channel()

@@ -121,6 +121,7 @@ def test_metrics_take_one_line(other: blocking.Cluster) -> None:
             assert client.get("/metrics").status_code == 200
 
 
+@pytest.mark.slow
 def test_a_member_that_has_ended_is_neither_live_nor_ready(other: blocking.Cluster) -> None:
     with TestClient(application(other)) as client:
         assert client.portal is not None

@@ -17,6 +17,7 @@ import pytest
 import rapid
 from rapid import Cluster, Endpoint, Member, NodeId, View
 from rapid.integrations.grpc_channel import FollowingChannel, target, targets
+from tests.support.markers import SLOW
 from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, until_agreed
@@ -148,6 +149,7 @@ def stub(channel: Any, method: str = "unary", kind: str = "unary_unary") -> Any:
     )
 
 
+@pytest.mark.slow
 async def test_in_turn() -> None:
     async with services(3) as (caller, servers), FollowingChannel(caller, "grpc") as channel:
         echo = stub(channel)
@@ -156,7 +158,7 @@ async def test_in_turn() -> None:
         assert set(channel.targets.values()) == set(answers)
 
 
-@pytest.mark.parametrize("beside_older", [False, True])
+@pytest.mark.parametrize("beside_older", [False, pytest.param(True, marks=SLOW)])
 async def test_a_sick_member_gets_no_turns_and_keys_only_beside_older_members(beside_older: bool) -> None:
     async with services(1) as (caller, [well]), AsyncExitStack() as stack:
         sick = await served(stack, [caller.endpoint], lambda: False)
@@ -188,6 +190,7 @@ async def test_every_kind_of_call() -> None:
         assert [answer[-1] for answer in answers] == ["a", "b"]
 
 
+@pytest.mark.slow
 async def test_by_key() -> None:
     async with services(3) as (caller, servers), FollowingChannel(caller, "grpc") as channel:
         ring = caller.view.ring(where=lambda m: "grpc" in m.metadata)
@@ -224,6 +227,7 @@ async def test_it_follows_the_view() -> None:
             stub(channel.keyed("user"))("hello")
 
 
+@pytest.mark.slow
 async def test_the_channel_to_a_removed_member_is_released_though_the_stub_is_not() -> None:
     async with services(2) as (caller, servers), AsyncExitStack() as stack:
         channel = await stack.enter_async_context(FollowingChannel(caller, "grpc", grace=0.0))
@@ -246,6 +250,7 @@ async def test_a_member_takes_its_service_out_with_an_update() -> None:
             assert {await stub(channel)("hello") for _ in range(4)} == {other.address}
 
 
+@pytest.mark.slow
 async def test_one_that_cannot_be_reached_is_passed_over_before_it_is_removed() -> None:
     async with services(3) as (caller, servers), FollowingChannel(caller, "grpc") as channel:
         echo = stub(channel)
@@ -422,12 +427,15 @@ async def time_attempts(options: Any, count: int) -> list[float]:
     return attempts
 
 
+@pytest.mark.slow
 async def test_a_longer_initial_backoff_is_kept() -> None:
     attempts = await time_attempts([("grpc.initial_reconnect_backoff_ms", 2000)], 2)
     assert attempts[1] - attempts[0] > 1.4  # gRPC varies each pause by a fifth
 
 
-@pytest.mark.parametrize("options", [[], [("grpc.initial_reconnect_backoff_ms", 900)]])
+@pytest.mark.parametrize(
+    "options", [[], pytest.param([("grpc.initial_reconnect_backoff_ms", 900)], marks=SLOW)]
+)
 async def test_the_pauses_between_attempts_to_reach_a_backend_do_not_grow(options: Any) -> None:
     attempts = await time_attempts(options, 6)
     # a busy machine stretches some pauses, but gRPC's own would all be longer by now

@@ -311,6 +311,7 @@ async def test_a_call_that_waits_for_a_dead_backend_fails_at_its_removal(generat
             await expect_failure(calls, Code.UNAVAILABLE)
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 @pytest.mark.each_value
 @pytest.mark.parametrize("fate", ["SIGTERM", "SIGKILL", "SIGSTOP"], ids=["leaves", "dies", "freezes"])

@@ -75,6 +75,7 @@ def test_an_integration_imports_what_its_extra_has(module: str) -> None:
     assert set().union(*map(named_by, files)) & set(EXTRAS) == NEEDS[module]
 
 
+@pytest.mark.slow
 def test_the_library_does_not_know_its_integrations() -> None:
     # programs may use them: the agent with its application for other members, the commands
     others = ("integrations", "declarative", "_tools", "admin.py", "cli", "__pycache__")

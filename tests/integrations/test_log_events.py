@@ -6,6 +6,8 @@ import logging
 import re
 from pathlib import Path
 
+import pytest
+
 from docs.generate.log_events import FIELDS, MEANINGS, Logged, logged_by
 
 from .clusters import ROOT
@@ -13,6 +15,7 @@ from .clusters import ROOT
 PACKAGE = ROOT / "rapid"
 
 
+@pytest.mark.slow
 def test_each_event_is_explained_and_no_other() -> None:
     assert set(MEANINGS) == {one.event for one in logged_by(PACKAGE)}, "see docs/generate/log_events.toml"
 

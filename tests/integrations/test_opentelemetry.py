@@ -210,6 +210,7 @@ async def test_members_share_a_provider(sdk: Sdk) -> None:
         assert all(name.endswith("/3") for name in values)
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_work_of_a_member(network: VirtualNetwork, sdk: Sdk) -> None:
     async def run(*_: object) -> None:

@@ -117,6 +117,7 @@ async def test_no_two_members_work_on_a_shard_at_the_same_time(path: str) -> Non
     assert town.busy == {}
 
 
+@pytest.mark.slow
 async def test_work_stays_where_it_is_when_there_is_no_placement(path: str) -> None:
     town = Town(path)
     async with town.member() as first:
@@ -142,6 +143,7 @@ def test_a_plan_is_described() -> None:
     ]
 
 
+@pytest.mark.slow
 async def test_the_program_leaves_at_ctrl_c(tmp_path: Path) -> None:
     command = (sys.executable, "-m", "examples.placement", tmp_path / "placement.sqlite", ANY)
     async with started_on_loop(*command, cwd=ROOT, stdout=asyncio.subprocess.PIPE) as process:

@@ -186,6 +186,7 @@ async def test_the_guide() -> None:
         assert scraped(guide["registry"])["rapid_cluster_size"] == 1
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_metrics_of_the_alert_rules(network: VirtualNetwork) -> None:
     async def run(*_: object) -> None:

@@ -13,6 +13,7 @@ from rapid.integrations.channels import MISSED, RapidChannelLayer
 from rapid.integrations.socketio import RapidManager
 from rapid.integrations.topic_member import TopicMember
 from rapid.testing import VirtualNetwork, virtual
+from tests.support.markers import SLOW
 from tests.support.processes import run_python
 
 
@@ -141,6 +142,7 @@ def test_a_sender_that_gives_up_in_silence_is_noticed(tmp_path, monkeypatch):
         VirtualNetwork(seed=0).run(lambda network: lose_a_message(network, tmp_path))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_suspended", [False, True])
 @pytest.mark.parametrize("how", ["leave", "crash", "crash with a survivor"])
 @virtual
@@ -176,8 +178,8 @@ async def test_senders_neither_keep_a_cluster_alive_nor_hinder_the_next(network,
         assert [member.endpoint for member in new.view.members if member.votes] == [new.endpoint]
 
 
-@pytest.mark.parametrize("workers", [1, 3])
-@pytest.mark.parametrize("cause", ["emptied", "suspended"])
+@pytest.mark.parametrize("workers", [1, pytest.param(3, marks=SLOW)])
+@pytest.mark.parametrize("cause", ["emptied", pytest.param("suspended", marks=SLOW)])
 @virtual
 async def test_a_message_to_a_second_cluster_is_announced_at_the_merge(network, tmp_path, cause, workers):
     async with Site(network, tmp_path / "members") as site:
@@ -264,6 +266,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.slow
 def test_forked_jobs_send_from_threads_and_exit_at_once(tmp_path):
     layer = RapidChannelLayer(tmp_path, settings=rapid.Settings.local(probe_interval=1.0, probe_timeout=1.0))
 
@@ -299,7 +302,7 @@ def test_wrong_arguments_are_refused_and_durations_are_taken(tmp_path):
     assert RapidChannelLayer(tmp_path, expiry="5m").expiry == 300
 
 
-@pytest.mark.parametrize("write_only", [False, True])
+@pytest.mark.parametrize("write_only", [False, pytest.param(True, marks=SLOW)])
 @pytest.mark.parametrize("end", ["close", "crash"])
 @virtual
 async def test_unconfirmed_events_take_no_time_and_none_is_lost_in_silence(
@@ -327,6 +330,7 @@ async def test_unconfirmed_events_take_no_time_and_none_is_lost_in_silence(
         assert (set(events) == {"missed"}) if end == "crash" else (events == sent)
 
 
+@pytest.mark.slow
 async def test_a_script_that_does_not_confirm_sends_all_before_its_exit(tmp_path):
     script = (
         "import sys\n"

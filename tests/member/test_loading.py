@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.markers import SLOW
 from tests.support.processes import run_python
 
 NAMES = "import rapid"
@@ -92,7 +93,7 @@ def test_importing_the_public_names_loads_no_io_modules() -> None:
     assert loaded(NAMES, (*IO, *UNUSED)) == []
 
 
-@pytest.mark.parametrize("program", [STARTED, JOINED], ids=["alone", "joined"])
+@pytest.mark.parametrize("program", [STARTED, pytest.param(JOINED, marks=SLOW)], ids=["alone", "joined"])
 def test_a_plain_member_loads_no_optional_modules(program: str) -> None:
     assert loaded(program, UNUSED) == []
 
@@ -105,7 +106,7 @@ def test_an_agent_loads_the_admin_endpoint_only_on_request() -> None:
     ("use", "module"),
     [
         ("rapid.TLS", "rapid._member.transport.tls"),
-        ("rapid.singleton", "rapid._features.work.singleton"),
+        pytest.param("rapid.singleton", "rapid._features.work.singleton", marks=SLOW),
         ("rapid.shards", "rapid._features.work.shards"),
         ("rapid.discovery", "rapid.discovery"),
     ],

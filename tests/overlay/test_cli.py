@@ -70,6 +70,7 @@ def test_the_listing_names_observers_and_subjects(rapid_overlay: Run) -> None:
     assert "none" in rapid_overlay("a:1\n")[1]
 
 
+@pytest.mark.slow
 def test_analyse_reports_the_detectable_fraction(rapid_overlay: Run) -> None:
     text = "".join(f"10.0.0.{number}:7400\n" for number in range(100))
     _, out, _ = rapid_overlay(text, "--json", "--analyse")

@@ -100,6 +100,7 @@ def histories(draw: st.DrawFn) -> History:
     return draw(numbers), draw(st.lists(st.tuples(numbers, numbers), max_size=6))
 
 
+@pytest.mark.slow
 @given(histories())
 def test_a_configuration_after_any_cuts_equals_a_rebuild(history: History) -> None:
     first, cuts = history

@@ -34,6 +34,7 @@ CUTS = st.tuples(
 )
 
 
+@pytest.mark.slow
 @given(CUTS, st.randoms(use_true_random=False))
 def test_the_order_of_the_changes_does_not_matter(changes: Changes, random: Random) -> None:
     removed, joined = changes

@@ -63,6 +63,7 @@ def assert_view_and_file(configuration):
     assert tuple(map(values.read_member, stored.members)) == members
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(seed=st.integers(), block=st.sampled_from([1, 2, 5, 16]))
 def test_a_series_of_cuts_equals_a_recomputation(seed, block):

@@ -100,6 +100,7 @@ ALL_GO_AND_ONE_COMES = (
 )
 
 
+@pytest.mark.slow
 @given(views_and_cuts())
 @example(ALL_GO_AND_ONE_COMES)
 def test_a_cut_applies_as_its_changes_do_one_by_one(change: tuple[list[Member], Cut]) -> None:
@@ -207,6 +208,7 @@ def test_the_digest_depends_on_every_field_of_an_update(other: Member) -> None:
     assert Cut.of(updated=[other]).digest != Cut.of(updated=[ONE]).digest
 
 
+@pytest.mark.slow
 @given(views_and_cuts(), views_and_cuts())
 def test_cuts_with_updates_have_one_digest_only_when_equal(
     one: tuple[list[Member], Cut], other: tuple[list[Member], Cut]

@@ -42,6 +42,7 @@ from rapid.protocol.messages import (
     Snapshot,
 )
 from rapid.protocol.recovery.lineage import PREDECESSORS_LIMIT
+from tests.support.markers import slow_except
 
 from .strategies import ANY, ME, messages
 
@@ -74,6 +75,7 @@ def test_a_snapshot_is_decoded_with_its_rings(said: Snapshot) -> None:
     assert [ring.endpoints for ring in copy.rings] == [ring.endpoints for ring in configuration.rings]
 
 
+@pytest.mark.slow
 @given(ALL[NewClusterForced])
 def test_a_notice_of_a_forced_cluster_survives_encoding_and_decoding(said: NewClusterForced) -> None:
     message = decode(encode(said), ME)
@@ -275,7 +277,7 @@ WITH_A_VERSION = (
 )
 
 
-@pytest.mark.parametrize("kind", WITH_A_VERSION)
+@pytest.mark.parametrize("kind", slow_except(WITH_A_VERSION, "leaving", "configuration_request"))
 @given(data=st.data())
 def test_a_version_without_a_successor_is_rejected(kind: str, data: st.DataObject) -> None:
     by_name = {"".join(part.title() for part in kind.split("_")): kind for kind in WITH_A_VERSION}

@@ -21,6 +21,7 @@ from rapid.proto.codec import Encoder, encode
 from rapid.proto.frames import FRAME_OVERHEAD, ByteBudget, FrameReader, FrameWriter
 from rapid.proto.pieces import LargeMessage, divided
 from rapid.protocol.messages import Cuts, Decided, GossipBatch, Message, NewClusterForced, Restarted, Snapshot
+from tests.support.markers import SLOW
 
 from .strategies import ANY, ME, messages
 
@@ -68,6 +69,7 @@ def together(parts: list[Message]) -> GossipBatch:
     )
 
 
+@pytest.mark.slow
 @given(st.one_of(*KINDS.values()), st.integers(100, 2000))
 def test_the_pieces_of_a_message_give_it_again(message: Message, limit: int) -> None:
     large = divided(message, 400 + limit)
@@ -139,7 +141,7 @@ def test_no_piece_is_above_the_limits(message: Message) -> None:
         assert len(found) == 1
 
 
-@pytest.mark.parametrize("limit", [10_000, 126 * 1024, (1 << 20) + 1, 1 << 24])
+@pytest.mark.parametrize("limit", [pytest.param(10_000, marks=SLOW), 126 * 1024, (1 << 20) + 1, 1 << 24])
 def test_a_piece_is_no_more_work_than_one_step_may_take(limit: int) -> None:
     busy = [member(number, **{f"k{n}": "" for n in range(500)}) for number in range(50)]
     many = [member(number) for number in range(9000)]

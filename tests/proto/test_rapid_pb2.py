@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from rapid.proto import rapid_pb2
+from tests.support.markers import SLOW
 from tests.support.processes import ROOT, run_python
 
 WORKS = """
@@ -58,6 +59,7 @@ def test_two_copies_of_the_library_can_be_loaded_side_by_side() -> None:
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
+@pytest.mark.slow
 def test_the_messages_load_from_a_zip_archive(tmp_path: Path) -> None:
     archive = tmp_path / "frozen.zip"
     with zipfile.ZipFile(archive, "w") as made:
@@ -103,7 +105,7 @@ def imported(tmp_path: Path, version: str, **modules: str) -> str:
     return done.stderr.splitlines()[-1]
 
 
-@pytest.mark.parametrize("version", ["3.20.3", "4.21.12", "4.24.4", "4.24.0rc2"])
+@pytest.mark.parametrize("version", ["3.20.3", "4.21.12", "4.24.4", pytest.param("4.24.0rc2", marks=SLOW)])
 def test_a_protobuf_that_is_too_old_raises_an_error_with_the_remedy(version: str, tmp_path: Path) -> None:
     works = "class DescriptorPool: pass\n"
     assert imported(tmp_path, version, descriptor_pool=works, message_factory=works) == (

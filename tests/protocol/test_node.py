@@ -19,6 +19,7 @@ from rapid.protocol.messages import Cuts, Decided, GossipBatch, Leaving, Message
 from rapid.protocol.outputs import Evicted, Installed, JoinFailed, Left, QuorumLost
 from rapid.settings import Settings
 from tests.protocol.builders import new_node
+from tests.support.markers import SLOW
 from tests.support.processes import run_python
 
 from .harness import Net, agree, at, view
@@ -38,7 +39,10 @@ def test_joiners_that_wait_are_let_in_by_few_view_changes(size: int) -> None:
     assert view(nodes[0]).version <= 3
 
 
-@pytest.mark.parametrize(("size", "crashed"), [(3, 1), (4, 1), (5, 2), (30, 5), (60, 6)])
+@pytest.mark.parametrize(
+    ("size", "crashed"),
+    [(3, 1), (4, 1), (5, 2), pytest.param(30, 5, marks=SLOW), pytest.param(60, 6, marks=SLOW)],
+)
 def test_simultaneous_crashes_are_one_view_change(size: int, crashed: int) -> None:
     net = Net()
     nodes = net.form(size)
@@ -104,7 +108,7 @@ def test_a_member_that_leaves_is_notified_and_removed_as_left() -> None:
     assert last.cut == Cut.of([Removal(at(4), nodes[4].node_id, left=True)])
 
 
-@pytest.mark.parametrize("size", [2, 3, 5, 12])
+@pytest.mark.parametrize("size", [2, 3, 5, pytest.param(12, marks=SLOW)])
 def test_all_members_can_leave_at_once_before_their_timeout(size: int) -> None:
     net = Net()
     nodes = net.form(size)
@@ -141,7 +145,7 @@ def test_a_restart_on_the_same_address_is_a_new_member() -> None:
     assert member.node_id == again.node_id != nodes[2].node_id
 
 
-@pytest.mark.parametrize("size", [3, 5, 30])
+@pytest.mark.parametrize("size", [3, 5, pytest.param(30, marks=SLOW)])
 def test_a_restart_is_one_view_change(size: int) -> None:
     net = Net()
     nodes = net.form(size)
@@ -160,7 +164,9 @@ def test_a_restart_is_one_view_change(size: int) -> None:
     assert [member.node_id for member in last.cut.joined] == [again.node_id]
 
 
-@pytest.mark.parametrize(("missed", "skipped"), [(1, 0), (3, 0), (12, 11)])
+@pytest.mark.parametrize(
+    ("missed", "skipped"), [(1, 0), pytest.param(3, 0, marks=SLOW), pytest.param(12, 11, marks=SLOW)]
+)
 def test_a_member_that_missed_view_changes_catches_up(missed: int, skipped: int) -> None:
     # the failure detector never finds the absent member faulty, and H leaves room for the rings that it holds
     net = Net(settings=Settings.lan(h=5, view_history=8, detector_window=1000, detector_failures=1000))
@@ -183,6 +189,7 @@ def test_a_member_that_missed_view_changes_catches_up(missed: int, skipped: int)
     assert told[-1].configuration.version == version + missed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("history", "skipped"), [(256, 0), (64, 199)])
 def test_a_member_that_missed_two_hundred_views_catches_up_within_three_seconds(
     history: int, skipped: int
@@ -227,6 +234,7 @@ def test_the_removal_of_a_silent_member_takes_two_to_six_seconds() -> None:
     assert 2.0 < net.now - began < 6.0
 
 
+@pytest.mark.slow
 def test_stable_subjects_are_probed_later_during_a_view_change() -> None:
     net = ScriptedNetwork()
     gone, *rest = net.form(30)
@@ -248,6 +256,7 @@ def test_stable_subjects_are_probed_later_during_a_view_change() -> None:
         assert 3 <= max(round(after - before) for before, after in pairwise(times)) <= 5
 
 
+@pytest.mark.slow
 def test_one_bad_link_causes_no_view_change() -> None:
     net = Net()
     nodes = net.form(30)
@@ -384,7 +393,7 @@ def story() -> str:
     return hashlib.sha256("\n".join(net.trace).encode()).hexdigest()
 
 
-@pytest.mark.parametrize("hash_seed", ["1", "2"])
+@pytest.mark.parametrize("hash_seed", [pytest.param("1", marks=SLOW), "2"])
 def test_the_same_seed_gives_the_same_trace_under_any_hash_seed(hash_seed: str) -> None:
     program = "from tests.protocol.test_node import story; print(story())"
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}

@@ -8,12 +8,13 @@ from rapid.protocol.messages import LeaseMessage, Message
 from rapid.simulation import World
 from rapid.simulation.links import Link, Uniform
 from rapid.simulation.world import ANY
+from tests.support.markers import SLOW
 
 MOST = 5.5
 """Messages about leases for each member and second."""
 
 
-@pytest.mark.parametrize("members", [5, 30])
+@pytest.mark.parametrize("members", [5, pytest.param(30, marks=SLOW)])
 def test_members_use_the_same_keeper_again_when_the_links_are_good(members: int) -> None:
     world = World(1)
     world.add_members(members)

@@ -10,6 +10,7 @@ from rapid.simulation.random_worlds.owning import Owning
 from tests.protocol.lease import test_leasing as leases
 from tests.protocol.lease import test_own_lease as own
 from tests.protocol.lease import test_ownership as rules
+from tests.support.markers import slow_except
 
 from . import lease_mutants as mutants
 from .mutants import Mutant
@@ -68,7 +69,11 @@ def test_a_broken_rule_is_found_by_its_test(mutant: Mutant, check: Callable[[], 
             check()
 
 
-@pytest.mark.parametrize(("mutant", "first"), WORLDS, ids=[row[0].__name__ for row in WORLDS])
+@pytest.mark.parametrize(
+    ("mutant", "first"),
+    slow_except(WORLDS, "later_leases_prolong_lost_work", "new_owners_do_not_wait"),
+    ids=[row[0].__name__ for row in WORLDS],
+)
 def test_a_broken_rule_has_two_processes_work_on_one_item(mutant: Mutant, first: int) -> None:
     for seed in (first, *range(BUDGET)):
         with pytest.MonkeyPatch.context() as plant:

@@ -29,6 +29,7 @@ from tests.protocol.harness import Net, at, view
 from tests.protocol.join import test_join_attempt
 from tests.protocol.recovery import test_force_new_cluster
 from tests.simulation.scenarios import coordinator_crash, expect_no_change, rack_loss, version
+from tests.support.markers import slow_for
 
 from . import mutants, tree_mutants, voting_mutants
 from .mutants import Mutant
@@ -351,7 +352,18 @@ WORLDS: list[tuple[Mutant, str, int]] = [
 """With the number of a world that shows it at present: others are looked at only if that fails to."""
 
 
-@pytest.mark.parametrize(("mutant", "check", "by"), DIRECTED, ids=[row[0].__name__ for row in DIRECTED])
+LONGER = """
+    OneClassicRound batch_window_restarts_for_ever collection_never_times_out cut_may_remove_a_majority
+    departed_are_remembered detector_not_cleared failed_root_is_kept failures_never_forgotten
+    history_without_limit known_clusters_are_forgotten new_cluster_is_announced_once no_reinforcement
+    one_witness_is_enough query_is_sent_once replies_of_any_cluster_count reports_of_suspects_count
+    wards_count_as_reached
+"""
+
+
+@pytest.mark.parametrize(
+    ("mutant", "check", "by"), slow_for(DIRECTED, *LONGER.split()), ids=[row[0].__name__ for row in DIRECTED]
+)
 def test_a_planted_bug_is_found(mutant: Mutant, check: HealthCheckRequest, by: str) -> None:
     check()
     with pytest.MonkeyPatch.context() as plant:
@@ -360,6 +372,7 @@ def test_a_planted_bug_is_found(mutant: Mutant, check: HealthCheckRequest, by: s
             check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("mutant", "by", "first"), WORLDS, ids=[row[0].__name__ for row in WORLDS])
 def test_a_planted_bug_is_found_by_a_random_world(mutant: Mutant, by: str, first: int) -> None:
     for seed in (first, *range(BUDGET)):

@@ -17,6 +17,7 @@ from rapid.simulation.random_worlds.durable_voters import DurableVoters
 from rapid.simulation.random_worlds.reseeding import Reseeding
 from tests.protocol.recovery import test_absence as absences
 from tests.protocol.recovery import test_one_owner as cases
+from tests.support.markers import SLOW
 
 BUDGET = 60
 """Worlds in which a planted bug must show."""
@@ -114,12 +115,12 @@ def a_new_cluster_settles_beside_a_hung_one(plant):
 @pytest.mark.parametrize(
     ("mutant", "kind", "found", "first"),
     [
-        (an_outranked_cluster_goes_on, Reseeding, "one owner", 1),
-        (seeds_are_searched_slowly, Reseeding, "one owner", 2),
-        (an_empty_answer_ends_the_lookups, Reseeding, "one owner", 9),
-        (a_suspension_goes_unnoticed, Reseeding, "one owner", 42),
+        pytest.param(an_outranked_cluster_goes_on, Reseeding, "one owner", 1, marks=SLOW),
+        pytest.param(seeds_are_searched_slowly, Reseeding, "one owner", 2, marks=SLOW),
+        pytest.param(an_empty_answer_ends_the_lookups, Reseeding, "one owner", 9, marks=SLOW),
+        pytest.param(a_suspension_goes_unnoticed, Reseeding, "one owner", 42, marks=SLOW),
         (no_voter_keeps_its_seat, DurableVoters, "has not continued its cluster", 4),
-        (a_restart_keeps_the_token, DurableVoters, "token", 2),
+        pytest.param(a_restart_keeps_the_token, DurableVoters, "token", 2, marks=SLOW),
     ],
 )
 def test_a_random_world_finds_the_planted_bug(mutant, kind, found, first):
@@ -175,16 +176,18 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, found, first):
         ),
         (another_cluster_is_entered_without_a_gap, absences.test_a_forced_cluster_records_a_gap, ()),
         (leases_do_not_wait_for_the_gap, absences.test_a_forced_cluster_records_a_gap, ()),
-        (
+        pytest.param(
             a_new_cluster_settles_beside_a_hung_one,
             absences.test_a_new_cluster_does_not_settle_beside_one_that_waits_for_a_hung_voter,
             (),
+            marks=SLOW,
         ),
         (an_embargo_is_not_passed_on, cases.test_a_cluster_stops_when_one_member_hears_of_a_higher_one, ()),
-        (
+        pytest.param(
             only_voters_are_keepers,
             cases.test_a_worker_that_is_cut_off_from_the_voters_alone_leaves_no_item_idle,
             (0, 3),
+            marks=SLOW,
         ),
     ],
 )

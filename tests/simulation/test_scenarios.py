@@ -7,6 +7,7 @@ import pytest
 from rapid.simulation import ScenarioError
 from rapid.simulation.scenarios import minority
 from tests.simulation import scenarios
+from tests.support.markers import SLOW, slow_except, slow_for
 
 verify = pytest.mark.verify
 SEEDS = range(1, 4)
@@ -15,13 +16,14 @@ ONE_SEED = [1, pytest.param(2, marks=verify), pytest.param(3, marks=verify)]
 STEPS = ("vote", "prepare", "promise", "accept")
 
 
-@pytest.mark.parametrize("n", [1, 2, 5, 200, 2000])
+@pytest.mark.parametrize("n", [1, 2, 5, pytest.param(200, marks=SLOW), pytest.param(2000, marks=SLOW)])
 def test_bootstrap(n: int) -> None:
     world = scenarios.bootstrap(n)
     assert world.now < 30
     assert world.counts["distinct_sizes"] <= 8
 
 
+@pytest.mark.slow
 def test_bootstrap_of_processes_that_come_one_after_another() -> None:
     world = scenarios.bootstrap(60, over=3.0)
     assert world.agreed()
@@ -58,7 +60,7 @@ def test_a_quarter_of_400_members_crash() -> None:
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("n", [2, 4, 5, 10])
+@pytest.mark.parametrize("n", [2, 4, 5, pytest.param(10, marks=SLOW)])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_half_of_the_members_crash_and_the_rest_say_so(n: int, seed: int) -> None:
     scenarios.half_crash(n, seed)
@@ -69,30 +71,38 @@ def test_half_of_20_members_crash_and_the_rest_say_so() -> None:
 
 
 @pytest.mark.parametrize(
-    "n", [10, 50, pytest.param(200, marks=[pytest.mark.verify, pytest.mark.timeout(300)])]
+    "n",
+    [
+        10,
+        pytest.param(50, marks=SLOW),
+        pytest.param(200, marks=[pytest.mark.verify, pytest.mark.timeout(300)]),
+    ],
 )
-@pytest.mark.parametrize("part", [0.1, 0.4])
+@pytest.mark.parametrize("part", [pytest.param(0.1, marks=SLOW), 0.4])
 def test_a_minority_that_is_cut_off_says_so_in_time(n: int, part: float) -> None:
     minority(n, part=part)
 
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("n", [5, 10, 50])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", slow_except(SEEDS, 1))
 def test_who_hears_most_members_but_not_those_it_observes_has_not_lost_the_quorum(n: int, seed: int) -> None:
     scenarios.asymmetric_loss(n, seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", ONE_SEED)
 def test_80_percent_ingress_loss(seed: int) -> None:
     scenarios.ingress_loss(50, seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", ONE_SEED)
 def test_80_percent_egress_loss(seed: int) -> None:
     scenarios.egress_loss(50, seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", ONE_SEED)
 def test_one_way_flip_flop(seed: int) -> None:
     scenarios.flip_flop(50, seed)
@@ -105,6 +115,7 @@ def test_1_percent_of_1000_are_bad(scenario: scenarios.Sized) -> None:
     scenario(1000)
 
 
+@pytest.mark.slow
 @pytest.mark.each_value
 @pytest.mark.parametrize("part", [0.1, 0.2, 0.3])
 @pytest.mark.parametrize("seed", SEEDS)
@@ -112,6 +123,7 @@ def test_a_rack_with_loss(seed: int, part: float) -> None:
     scenarios.rack_loss(30, seed, part=part)
 
 
+@pytest.mark.verify
 def test_a_little_loss_everywhere() -> None:
     scenarios.light_loss(12, hours=0.25)
 
@@ -123,11 +135,13 @@ def test_a_little_loss_everywhere_for_a_day() -> None:
     scenarios.light_loss(12, hours=24.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", ONE_SEED)
 def test_one_bad_link_changes_nothing(seed: int) -> None:
     scenarios.one_bad_link(30, seed)
 
 
+@pytest.mark.slow
 @pytest.mark.each_value
 @pytest.mark.parametrize("observers", [4, 5, 6])
 @pytest.mark.parametrize("seed", SEEDS)
@@ -136,12 +150,13 @@ def test_cut_off_from_some_observers(observers: int, seed: int) -> None:
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("seconds", [1.5, 5.0, 10.0, 20.0])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seconds", [1.5, 5.0, 10.0, pytest.param(20.0, marks=SLOW)])
+@pytest.mark.parametrize("seed", slow_except(SEEDS, 1))
 def test_pauses(seconds: float, seed: int) -> None:
     scenarios.pause(30, seed, seconds=seconds)
 
 
+@pytest.mark.slow
 def test_a_storm_of_joiners() -> None:
     scenarios.join_storm(20, joiners=40)
 
@@ -152,25 +167,35 @@ def test_a_storm_of_200_joiners() -> None:
     scenarios.join_storm(50, joiners=200)
 
 
-@pytest.mark.parametrize("gap", [0.0, 1.0, 5.0, 20.0, 60.0])
+@pytest.mark.parametrize(
+    "gap",
+    [
+        0.0,
+        pytest.param(1.0, marks=SLOW),
+        pytest.param(5.0, marks=SLOW),
+        pytest.param(20.0, marks=SLOW),
+        pytest.param(60.0, marks=SLOW),
+    ],
+)
 def test_a_rolling_restart(gap: float) -> None:
     scenarios.rolling_restart(8, gap=gap)
 
 
+@pytest.mark.slow
 def test_hasty_restarts_of_30() -> None:
     scenarios.hasty_restarts(30, takes=0.4)
 
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("sides", [(3, 2), (2, 2)])
-@pytest.mark.parametrize("step", STEPS)
+@pytest.mark.parametrize("step", slow_for(STEPS, "promise"))
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_a_partition_at_each_step(sides: tuple[int, ...], step: str, seed: int) -> None:
     scenarios.partition(sides, seed, step=step)
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("n", [7, 8, 9, 12])
+@pytest.mark.parametrize("n", [7, 8, 9, pytest.param(12, marks=SLOW)])
 @pytest.mark.parametrize("after", STEPS[1:])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_coordinator_crashes(n: int, after: str, seed: int) -> None:

@@ -4,6 +4,7 @@ import pytest
 
 from rapid.protocol.outputs import QuorumLost
 from rapid.simulation import Processors, World
+from tests.support.markers import SLOW
 from tests.virtual.availability.grid import STORIES
 
 
@@ -22,7 +23,7 @@ def starved(size, voters, load, connections=None):
     return world, members
 
 
-@pytest.mark.parametrize("silent", [False, True], ids=["killed", "frozen"])
+@pytest.mark.parametrize("silent", [False, pytest.param(True, marks=SLOW)], ids=["killed", "frozen"])
 @pytest.mark.parametrize("voters", [100, 5])
 def test_a_tenth_goes_in_one_view_while_the_first_connections_open(voters, silent):
     world, members = starved(100, voters, load=2)

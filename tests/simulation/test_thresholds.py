@@ -33,6 +33,7 @@ def test_each_threshold_is_lowered_in_some_world_and_restored_after_an_error():
     assert all(low < value for low, value in zip(lowest, usual, strict=True))
 
 
+@pytest.mark.slow
 def test_no_module_keeps_a_copy_of_a_threshold():
     importers = {(one.modules[0].__name__, one.name): {*one.modules[1:]} for one in THRESHOLDS}
     for path in (ROOT / "rapid").rglob("*.py"):

@@ -13,6 +13,7 @@ from rapid.protocol.own_writes import OwnWrites
 from rapid.simulation import InvariantViolation
 from rapid.simulation.random_worlds.writing import WritingFleet, WritingForcing, WritingPowerLoss
 from tests.protocol.clusters import test_agreed_values as rules
+from tests.support.markers import SLOW
 
 BUDGET = 40
 """Worlds in which a planted bug must show."""
@@ -49,9 +50,9 @@ def a_forced_cluster_drops_values(plant):
 @pytest.mark.parametrize(
     ("mutant", "kind", "invariant"),
     [
-        (all_racing_writes_win, WritingPowerLoss, "values"),
-        (a_write_is_set_without_comparing, WritingPowerLoss, "values"),
-        (a_view_change_drops_untouched_values, WritingPowerLoss, "I7"),
+        pytest.param(all_racing_writes_win, WritingPowerLoss, "values", marks=SLOW),
+        pytest.param(a_write_is_set_without_comparing, WritingPowerLoss, "values", marks=SLOW),
+        pytest.param(a_view_change_drops_untouched_values, WritingPowerLoss, "I7", marks=SLOW),
         pytest.param(
             a_write_is_offered_in_one_epoch_only, WritingFleet, "still waits", marks=pytest.mark.verify
         ),

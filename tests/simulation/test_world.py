@@ -388,6 +388,7 @@ def test_the_same_seed_gives_the_same_events() -> None:
     assert run(1) != run(2)
 
 
+@pytest.mark.slow
 def test_events_do_not_depend_on_the_hash_seed() -> None:
     module = "rapid.simulation.random_worlds.by_seed"
     program = f"from {module} import run_seed; print([run_seed(seed).hash for seed in (21, 22)])"

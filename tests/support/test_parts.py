@@ -1,38 +1,46 @@
-"""The parts divide the cases among them. ``tests/repo/release/test_sets.py`` checks the list itself."""
+"""The parts divide the cases among them, and only a marker makes a case slow."""
+
+from types import SimpleNamespace
+
+import pytest
 
 from . import parts
+from .markers import slow_except, slow_for
 from .processes import ROOT, run_python
 
 
-def test_a_file_keeps_its_fast_cases_and_one_case_of_each_test_that_fits():
-    kept = {"a::fast": 0.01, "a::one[1]": 0.3, "a::other": parts.SECONDS_PER_FILE - 0.4, "b::slow[1]": 8}
-    moved = {"a::one[2]": 0.4, "a::one[3]": 0.4, "a::planted": 0.2, "b::slow[2]": 9}
-    log = "".join(f"{seconds:.2f}s call     {case}\n" for case, seconds in (kept | moved).items())
-    listed = parts.parse("\n".join(["[slow]", *parts.propose(log)]))["slow"]
-    assert [case for case in kept | moved if parts.covers(listed, case)] == list(moved)
+def test_each_listed_path_and_test_exists():
+    for name in parts.PART_OF:
+        path, _, test = name.partition("::")
+        assert (ROOT / path).exists()
+        assert not test or f"def {test}(" in (ROOT / path).read_text(encoding="utf-8")
 
 
-def test_the_narrowest_line_of_a_section_decides():
-    listed = parts.parse("# why\n[long]\n\na.py\n!a.py::kept\na.py::kept[2]\nb.py::one\nd\n[slow]\nc.py")
-    taken = ["a.py::any", "a.py::kept[2]", "b.py::one[x]", "d/e/f.py::any"]
-    cases = [*taken, "a.py::kept[1]", "b.py::one_more", "c.py::one", "de/f.py::any"]
-    assert [case for case in cases if parts.covers(listed["long"], case)] == taken
+@pytest.mark.parametrize(
+    ("case", "part"),
+    [
+        ("tests/protocol/test_new.py::test", "everyday"),
+        ("tests/protocol/clusters/test_new.py::test[a/b]", "library"),
+        ("tests/real/processes/test_stalls.py::test", "library"),
+        ("tests/compat/test_new.py::test", "project"),
+    ],
+)
+def test_a_case_is_slow_only_with_the_marker(case, part):
+    assert parts.part_of(SimpleNamespace(nodeid=case, get_closest_marker={}.get)) == part
+    assert parts.part_of(SimpleNamespace(nodeid=case, get_closest_marker={"slow": True}.get)) == "slow"
 
 
-def test_a_lost_folder_file_test_or_case_is_stale():
-    here = "tests/support/test_parts.py"
-    lost = ["tests/gone", "tests/gone.py::a", f"{here}::gone", f"{here}::a[gone]"]
-    listed = [
-        *lost,
-        "tests/repo/docs",
-        here,
-        f"{here}::a",
-        f"{here}::a[1]",
-        "tests/base/test_log.py::not_collected",
-    ]
-    assert parts.find_stale(listed, [f"{here}::a[1]"]) == lost
+def test_parameters_are_marked_by_value_name_or_id():
+    values = [1, (2, 3), (print, 4), pytest.param(5, id="five", marks=pytest.mark.linux), 6]
+    names = 1, (2, 3), "print", "five"
+    marks = [[mark.name for mark in case.marks] for case in slow_for(values, *names)]
+    assert marks == [["slow"], ["slow"], ["slow"], ["linux", "slow"], []]
+    assert [case.values for case in slow_except(values, *names) if pytest.mark.slow in case.marks] == [(6,)]
+    with pytest.raises(ValueError, match="'gone'"):
+        slow_except(values, "gone")
 
 
+@pytest.mark.slow
 def test_the_parts_together_run_each_test_once():
     def collect(*options):
         paths = (

@@ -37,6 +37,7 @@ def run_pytest(folder, *options):
     return ran.stdout + ran.stderr
 
 
+@pytest.mark.slow
 def test_one_option_runs_many_seeds_and_a_failure_says_how_to_repeat_it(tmp_path) -> None:
     printed = run_pytest(tmp_path, "--rapid-seeds", "20")
     assert "1 failed, 39 passed" in printed
@@ -67,6 +68,7 @@ def test_other_seeds_are_refused(text) -> None:
         _parse_seeds(text)
 
 
+@pytest.mark.slow
 def test_seeds_can_be_listed_and_a_count_that_looks_like_a_list_gets_a_warning(tmp_path) -> None:
     assert "1 failed, 3 passed" in run_pytest(tmp_path, "--rapid-seed", "7,123")
     printed = run_pytest(tmp_path, "--rapid-seeds", "17,123", "conftest.py")

@@ -13,6 +13,7 @@ import pytest
 import rapid
 from rapid.testing import Fault, VirtualNetwork, virtual
 from rapid.testing.nemesis import KINDS
+from tests.support.markers import SLOW
 
 
 def read_report(error):
@@ -21,6 +22,7 @@ def read_report(error):
     return eval(f"dict({lines})", {"rapid": rapid})["faults"]
 
 
+@pytest.mark.slow
 def test_faults_of_all_kinds_overlap_repeat_and_end() -> None:
     async def main(network, **options):
         await network.start(5)
@@ -37,7 +39,7 @@ def test_faults_of_all_kinds_overlap_repeat_and_end() -> None:
     assert VirtualNetwork(seed=1).run(lambda network: main(network, faults=struck)) == (struck, digest)
 
 
-@pytest.mark.parametrize("keep_quorum", [True, False])
+@pytest.mark.parametrize("keep_quorum", [pytest.param(True, marks=SLOW), False])
 @virtual(seeds=2)
 async def test_a_majority_stays_ready_only_if_the_quorum_is_kept(network, keep_quorum) -> None:
     members, fewest = await network.start(3), 3
@@ -113,6 +115,7 @@ async def fail_at_a_pause_after_a_jump(network, **options):
     assert not ("jump" in kinds and "suspend" in kinds[kinds.index("jump") :])
 
 
+@pytest.mark.slow
 def test_a_failure_is_shrunk_to_lines_that_repeat_it() -> None:
     with pytest.raises(AssertionError) as failure:
         VirtualNetwork().run(fail_at_a_pause_after_a_jump)

@@ -118,6 +118,7 @@ def test_the_clocks_are_real_without_the_option_and_after_a_failure():
     VirtualNetwork().run(read)
 
 
+@pytest.mark.slow
 def test_pytest_shows_the_log_and_the_output_of_the_shrunk_run_alone(tmp_path):
     (tmp_path / "test_mine.py").write_text(SHRUNK)
     variables = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(Path(rapid.__file__).parents[1])}

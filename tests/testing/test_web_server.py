@@ -167,6 +167,7 @@ def count_through_deployments(saves):
     return VirtualNetwork(strict=True).run(main)
 
 
+@pytest.mark.slow
 def test_random_deployments_keep_saved_state_and_find_a_missing_save() -> None:
     assert count_through_deployments(saves=True) > 30
     with pytest.raises(AssertionError) as failure:

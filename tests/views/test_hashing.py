@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from rapid import Endpoint, HashRing, Member, NodeId, PlacementError, SettingsError, View, moved_keys
 from rapid.overlay.member import SENDER_KEY, SICK_KEY
 from rapid.views.hashing import RingKey
+from tests.support.markers import SLOW
 
 KEYS = [f"key/{number}" for number in range(120)]
 METADATA = st.fixed_dictionaries(
@@ -56,12 +57,14 @@ def chi_squared(keys: Counter[Member], expected: dict[Member, float]) -> float:
 # movement
 
 
+@pytest.mark.slow
 @given(members(least=2))
 def test_a_join_moves_keys_to_the_joiner_only(them: list[Member]) -> None:
     *before, joiner = them
     assert {new for _, new in moved_keys(KEYS, HashRing(before), HashRing(them)).values()} <= {joiner}
 
 
+@pytest.mark.slow
 @given(members(least=2))
 def test_a_departure_moves_only_the_keys_of_the_removed_member(them: list[Member]) -> None:
     *after, gone = them
@@ -71,6 +74,7 @@ def test_a_departure_moves_only_the_keys_of_the_removed_member(them: list[Member
     assert changes.keys() == {key for key in KEYS if ring.members and ring.owner(key) == gone}
 
 
+@pytest.mark.slow
 @given(members(least=2), st.integers(1, 6))
 def test_a_joiner_replaces_at_most_one_owner_of_a_key(them: list[Member], n: int) -> None:
     *before, joiner = them
@@ -175,7 +179,7 @@ def test_text_and_its_utf8_are_one_key() -> None:
 # shares
 
 
-@pytest.mark.parametrize("count", [2, 7, 60])
+@pytest.mark.parametrize("count", [2, 7, pytest.param(60, marks=SLOW)])
 @pytest.mark.parametrize(
     "key", [lambda n: f"user:{n}", lambda n: n.to_bytes(8, "little"), lambda n: f"{n:x}" * 40]
 )

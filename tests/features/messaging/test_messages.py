@@ -192,6 +192,7 @@ async def test_an_evicted_member_is_told_and_goes_on_without_duplicates(network)
         assert a.events.count(b"from outside") == 1
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_sender_that_falls_silent_is_announced_although_it_stays_a_member(network):
     async with listening((await network.start(5))[:2]) as (a, b):
@@ -264,6 +265,7 @@ async def test_a_block_that_ended_outside_of_the_view_is_announced_when_its_memb
         await network.until(lambda: listener.events == [MISSED])
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_member_may_enter_again_and_again_without_a_false_alarm(network):
     a, b, _ = await network.start(3)

@@ -11,6 +11,7 @@ from rapid._member.runtime.services import services_of
 from rapid.testing import VirtualNetwork, virtual
 from tests.features.messaging.listeners import MISSED, Listener, listening
 from tests.features.messaging.test_worlds import World
+from tests.support.markers import SLOW
 
 
 @pytest.fixture(autouse=True)
@@ -66,7 +67,15 @@ async def is_told(network, fault):
     return MISSED in listener.events
 
 
-@pytest.mark.parametrize("fault", [cut_link, blocked_sender, ended_block, cut_off_from_the_alarm])
+@pytest.mark.parametrize(
+    "fault",
+    [
+        pytest.param(cut_link, marks=SLOW),
+        blocked_sender,
+        pytest.param(ended_block, marks=SLOW),
+        pytest.param(cut_off_from_the_alarm, marks=SLOW),
+    ],
+)
 @virtual
 async def test_a_distant_listener_is_told(network, fault):
     assert await is_told(network, fault)
@@ -87,6 +96,7 @@ def test_a_planted_bug_is_found(fault, owner, name, bug, monkeypatch):
     assert not VirtualNetwork(seed=0).run(lambda network: is_told(network, fault))
 
 
+@pytest.mark.slow
 @virtual
 async def test_random_faults_leave_no_silent_gap(network):
     await World(network).run()
@@ -109,6 +119,7 @@ async def test_a_sender_of_the_last_release_is_polled_by_all(network, monkeypatc
     await network.until(lambda: MISSED in far.events, timeout=13)
 
 
+@pytest.mark.slow
 @virtual
 async def test_idle_listeners_keep_connections_to_their_neighbours_only(network):
     _, listeners = await ring(network)

@@ -152,6 +152,7 @@ class World:
             block.check_told()
 
 
+@pytest.mark.slow
 @virtual(seeds=3)
 async def test_listeners_get_messages_in_order_or_are_told(network):
     await World(network).run()

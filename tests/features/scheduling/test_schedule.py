@@ -16,8 +16,10 @@ from rapid import blocking
 from rapid._member.runtime.member_services import MemberServices
 from rapid.testing import Network, virtual
 from tests.features.scheduling.scheduled import Runs, count, forever, logged
+from tests.support.markers import SLOW
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_least_once", [False, True])
 @virtual
 async def test_the_next_owner_catches_up_and_repeats_only_on_request(network, at_least_once):
@@ -79,6 +81,7 @@ async def test_a_tick_that_is_claimed_while_the_lease_lapses_still_runs(network,
     assert set(runs.steps) == {10}
 
 
+@pytest.mark.slow
 @virtual
 async def test_members_join_and_leave_beside_fifty_schedules_and_no_tick_is_lost(network):
     all_runs = [Runs(network, every=2, name=f"job-{number}") for number in range(50)]
@@ -127,7 +130,13 @@ async def exit_the_program():
 
 
 @pytest.mark.parametrize(
-    "end", [await_a_cancelled_child, cancel_itself, fail_in_a_task_group, exit_the_program]
+    "end",
+    [
+        await_a_cancelled_child,
+        cancel_itself,
+        pytest.param(fail_in_a_task_group, marks=SLOW),
+        exit_the_program,
+    ],
 )
 @virtual
 async def test_any_end_of_a_job_within_its_lease_is_a_failure_of_that_tick_alone(network, end):
@@ -140,6 +149,7 @@ async def test_any_end_of_a_job_within_its_lease_is_a_failure_of_that_tick_alone
     assert not member.stats["ticks_interrupted"]
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_hung_job_is_reported_and_its_missed_ticks_are_counted_once(network):
     runs, ends = Runs(network, every=2, max_lateness=5), asyncio.Event()
@@ -194,6 +204,7 @@ async def test_a_member_refuses_a_second_job_under_a_name(network):
     assert all(tick.timestamp() % 3 == 0 for tick in billing.ticks), "of one job the later rule holds"
 
 
+@pytest.mark.slow
 @virtual(seeds=3)
 async def test_a_name_stays_with_its_job_while_any_member_has_that(network):
     billing, search = Billing(), Search()
@@ -234,6 +245,7 @@ async def test_two_services_that_each_elect_their_own_owner_do_not_share_the_tic
     assert "members differ" in member.status.reason
 
 
+@pytest.mark.slow
 def test_a_blocking_schedule_runs_a_plain_function():
     ticks, done = [], threading.Event()
 
@@ -251,6 +263,7 @@ def test_a_blocking_schedule_runs_a_plain_function():
     assert ticks[0].utcoffset() == timedelta(hours=9)
 
 
+@pytest.mark.slow
 def test_a_blocking_job_is_stopped_at_its_timeout_and_its_record_can_be_deleted():
     stops = threading.Semaphore(0)
 

@@ -9,6 +9,7 @@ import rapid
 from rapid._features.torchrun.options import Options
 from rapid._features.torchrun.rounds import ClosedError, Rounds
 from rapid.testing import virtual
+from tests.support.markers import SLOW
 
 
 class Job:
@@ -93,6 +94,7 @@ class Job:
         return self.ranks()
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_maximum_starts_at_once_and_the_minimum_after_the_last_call(network):
     job = Job(network, 2, 3)
@@ -104,6 +106,7 @@ async def test_the_maximum_starts_at_once_and_the_minimum_after_the_last_call(ne
     assert await job.until_running(0, 1, 2, within=5) == [*first, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("silent", "within"), [(False, 5), (True, 10)])
 @pytest.mark.parametrize("count", [1, 2])
 @virtual
@@ -153,6 +156,7 @@ async def test_the_first_endpoint_founds_no_second_group_when_it_restarts_in_a_p
     await job.until_running(1, 2, within=1)
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_spare_waits_without_a_timeout_then_replaces_a_node(network):
     job = Job(network, 2, 3, join_timeout=20)
@@ -188,7 +192,7 @@ async def test_a_closed_job_restarts_nothing_and_refuses_arrivals(network):
     assert not job.rounds[0].stands_by
 
 
-@pytest.mark.parametrize("nodes", [(0,), (0, 1)])
+@pytest.mark.parametrize("nodes", [(0,), pytest.param((0, 1), marks=SLOW)])
 @virtual
 async def test_too_few_nodes_time_out(network, nodes):
     job = Job(network, 3, 3, join_timeout="1m")
@@ -216,6 +220,7 @@ async def test_a_node_that_fails_during_the_rendezvous_is_left_out(network):
     assert len(await network.until(job.ranks, timeout=30)) == 2
 
 
+@pytest.mark.slow
 @virtual
 async def test_an_evicted_node_does_not_close_the_job(network):
     job = Job(network, 2, 3)
@@ -231,6 +236,7 @@ async def test_an_evicted_node_does_not_close_the_job(network):
     assert not job.rounds[0].is_closed
 
 
+@pytest.mark.slow
 @virtual
 async def test_permanent_voters_carry_a_job_through_the_loss_of_most_nodes(network):
     job = Job(network, 1, 4, votes=False)
@@ -245,6 +251,7 @@ async def test_permanent_voters_carry_a_job_through_the_loss_of_most_nodes(netwo
     assert len(job.names) == 2
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_node_that_thaws_returns_as_the_last_rank(network):
     job = Job(network, 2, 3)
@@ -270,7 +277,11 @@ async def test_two_nodes_survive_a_failure_beside_a_third_voter(network):
 
 @pytest.mark.parametrize(
     ("odd", "named"),
-    [({"lease": 10}, "2:3 and lease=10s"), ({"lease": 1}, "2:3 and lease=1s"), ({"limits": (4, 4)}, "4:4")],
+    [
+        pytest.param({"lease": 10}, "2:3 and lease=10s", marks=SLOW),
+        ({"lease": 1}, "2:3 and lease=1s"),
+        pytest.param({"limits": (4, 4)}, "4:4", marks=SLOW),
+    ],
 )
 @virtual(seeds=2)
 async def test_a_node_with_other_terms_is_refused_and_the_job_goes_on(network, odd, named):
@@ -294,6 +305,7 @@ async def test_nodes_with_another_lease_than_the_agents_are_told_so(network, cap
     assert caplog.text.count("waiting for a group: no lease") == 1
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_failed_node_stops_all_others_and_the_job_can_run_again(network):
     job = Job(network, 2, 2, votes=False)
@@ -308,6 +320,7 @@ async def test_a_failed_node_stops_all_others_and_the_job_can_run_again(network)
     await job.until_running(6, 7, within=10)
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_leftover_node_finishes_its_work_and_makes_no_spare_of_a_rerun(network):
     job = Job(network, 2, 2, votes=False, join_timeout=15)

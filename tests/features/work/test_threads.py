@@ -13,6 +13,7 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid import Endpoint, FencingToken, Settings, View, blocking
+from tests.support.markers import SLOW
 from tests.support.processes import run_python
 from tests.support.waiting import wait_until
 
@@ -77,7 +78,9 @@ def test_the_leader_calls_the_function_until_the_block_ends(exclusive: bool) -> 
         assert single.token is None
 
 
-@pytest.mark.parametrize("all_drain", [True, False], ids=["all drain", "one drains"])
+@pytest.mark.parametrize(
+    "all_drain", [True, pytest.param(False, marks=SLOW)], ids=["all drain", "one drains"]
+)
 def test_each_shard_runs_on_one_member_at_a_time(all_drain: bool) -> None:
     work, shards = Work(), range(32)  # so many that the ring gives each member some
     drain = work.drain if all_drain else None

@@ -208,6 +208,7 @@ async def test_the_owner_sees_a_disconnect_and_handles_its_own_exceptions(networ
                 assert whole.status_code == 418
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_request_that_accepts_events_is_ordinary_until_it_gets_some(network):
     async with pair(network, timeout=4) as (a, b, path):
@@ -335,6 +336,7 @@ async def test_a_redirect_replaces_a_wildcard_by_the_owners_host_and_warns_of_lo
         assert len(find_warnings(network, "loopback address")) == 1
 
 
+@pytest.mark.slow
 @virtual
 async def test_an_owner_refuses_connections_beyond_its_limit_only(network, monkeypatch):
     monkeypatch.setattr("rapid.integrations.asgi.owner.FORWARDED_LIMIT", 1100)

@@ -11,6 +11,7 @@ import pytest
 from rapid import RapidError
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.testing import virtual
+from tests.support.markers import SLOW
 
 FAULTY, CALM = 30.0, 40.0
 
@@ -94,6 +95,7 @@ class World:
             await asyncio.sleep(random.uniform(0, 4))
 
 
+@pytest.mark.slow
 @virtual(seeds=2)
 async def test_a_forwarded_websocket_is_whole_until_it_is_closed(network):
     world = World(network)
@@ -111,7 +113,7 @@ async def test_a_forwarded_websocket_is_whole_until_it_is_closed(network):
             assert world.clients.get(connection) in network.members, "a handler has outlived its client"
 
 
-@pytest.mark.parametrize("durable", [False, True])
+@pytest.mark.parametrize("durable", [False, pytest.param(True, marks=SLOW)])
 @virtual(seeds=3)
 async def test_silent_clients_are_closed_when_the_owner_has_evicted_their_server_meanwhile(network, durable):
     world, closed = World(network), []

@@ -176,6 +176,7 @@ async def test_those_behind_one_name_start_together(names: Names) -> None:
         await until_all_agree(clusters)
 
 
+@pytest.mark.slow
 async def test_a_file_that_comes_later(tmp_path: Path) -> None:
     path = tmp_path / "seeds"
     async with AsyncExitStack() as stack:
@@ -195,6 +196,7 @@ async def test_what_is_wrong_with_the_seeds_is_in_the_error(tmp_path: Path) -> N
     )
 
 
+@pytest.mark.slow
 async def test_a_provider_that_fails_and_hangs_does_not_stop_a_member() -> None:
     settings = Settings.local(join_attempt_timeout=0.02, seed_probe_interval=0.05)
     answers = 0
@@ -250,6 +252,7 @@ async def test_with_one_name_in_all_certificates_names_are_resolved(tmp_path: Pa
         await until_all_agree([a, b])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("listen", [V4, pytest.param(V6, marks=ipv6)])
 def test_listening_on_an_address_loads_no_tables_of_unicode(listen: str) -> None:
     code = (

@@ -27,6 +27,7 @@ async def enter_singletons(stack, member, names, running, **options):
         await stack.enter_async_context(rapid.singleton(member, job, name=name, exclusive=True, **options))
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_thousand_blocks_with_long_names_start_and_end_in_a_few_views(network):
     metadata = {"full": "x" * (METADATA_LIMIT - 4)}
@@ -63,6 +64,7 @@ async def test_many_blocks_with_a_drain_end_in_a_few_views(network):
     assert member.view.version - first <= 3
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_member_with_many_blocks_returns_after_an_eviction(network):
     a, _, _ = await network.start(3)

@@ -20,6 +20,7 @@ from rapid.proto.frames import FrameWriter
 from rapid.protocol.messages import GossipBatch, Message, Probe, Snapshot
 from tests.support.internals import run_of
 from tests.support.joining import fail_to_join
+from tests.support.markers import SLOW
 from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
@@ -42,6 +43,7 @@ async def test_one_founds_and_reads_its_view() -> None:
         assert first == ViewChange(view, view.members, ())
 
 
+@pytest.mark.slow
 async def test_one_can_listen_before_it_joins() -> None:
     told: list[rapid.Change] = []
     async with Cluster(ANY) as a:
@@ -129,6 +131,7 @@ async def test_three_agree_and_are_told_every_view_once() -> None:
     assert left == gone
 
 
+@pytest.mark.slow
 async def test_a_member_that_stops_without_a_word_is_removed_by_the_others() -> None:
     async with Cluster(ANY) as a, Cluster(ANY, seeds=[a.endpoint]) as b:
         c = Cluster(ANY, seeds=[a.endpoint])
@@ -159,6 +162,7 @@ async def test_the_last_of_two_says_that_it_has_no_quorum() -> None:
     assert [change async for change in changes] == []
 
 
+@pytest.mark.slow
 async def test_a_blocked_application_loop_changes_no_view() -> None:
     async with (
         Cluster(ANY) as a,
@@ -210,6 +214,7 @@ async def test_subscribers_are_called_on_their_loop_in_order() -> None:
     await a.leave()
 
 
+@pytest.mark.slow
 async def test_several_readers_at_once() -> None:
     async with Cluster(ANY) as a:
 
@@ -231,6 +236,7 @@ async def test_advertise_differs_from_listen() -> None:
             assert a.endpoint in b.view
 
 
+@pytest.mark.slow
 async def test_a_restart_on_the_same_address_is_a_new_member() -> None:
     async with Cluster(ANY) as a, Cluster(ANY, seeds=[a.endpoint]):
         first = Cluster(ANY, seeds=[a.endpoint])
@@ -254,7 +260,10 @@ async def test_a_port_in_use() -> None:
 
 @pytest.mark.parametrize(
     ("seed", "trouble"),
-    [("127.0.0.1:1", "connection refused"), ("no-such-host.invalid:7400", "does not resolve")],
+    [
+        ("127.0.0.1:1", "connection refused"),
+        pytest.param("no-such-host.invalid:7400", "does not resolve", marks=SLOW),
+    ],
 )
 async def test_a_seed_that_cannot_be_reached(seed: str, trouble: str) -> None:
     await fail_to_join(ANY, trouble, seeds=[seed])

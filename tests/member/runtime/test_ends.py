@@ -101,6 +101,7 @@ class Outcast:
             await other.close()
 
 
+@pytest.mark.slow
 async def test_the_changes_end_when_it_could_not_join_again() -> None:
     outcast = Outcast()
     async with AsyncExitStack() as stack:
@@ -141,6 +142,7 @@ async def test_the_changes_end_when_it_could_not_join_again() -> None:
         await cluster.close()
 
 
+@pytest.mark.slow
 async def test_one_that_is_pinned_to_a_cluster_that_is_no_more_ends() -> None:
     """Another cluster is at the addresses that it knows."""
     outcast = Outcast()
@@ -162,6 +164,7 @@ async def test_one_that_is_pinned_to_a_cluster_that_is_no_more_ends() -> None:
         assert "refused: its cluster is " in reason
 
 
+@pytest.mark.slow
 async def test_what_it_waits_for_is_known_while_it_waits() -> None:
     outcast = Outcast()
     async with AsyncExitStack() as stack:
@@ -187,6 +190,7 @@ async def _first(cluster: Cluster, count: int) -> Any:
     changes.close()
 
 
+@pytest.mark.slow
 async def test_an_operator_has_it_go_on_alone() -> None:
     outcast = Outcast()
     async with AsyncExitStack() as stack:
@@ -202,6 +206,7 @@ async def test_an_operator_has_it_go_on_alone() -> None:
         await until_all_agree([cluster, newcomer])
 
 
+@pytest.mark.slow
 async def test_it_is_refused_that_while_members_answer() -> None:
     outcast = Outcast()
     async with AsyncExitStack() as stack:

@@ -47,6 +47,7 @@ class Health:
         writer.close()
 
 
+@pytest.mark.slow
 async def test_a_member_is_removed_when_its_health_endpoint_says_500(guide: dict[str, Any]) -> None:
     async with AsyncExitStack() as stack:
         healths = [await stack.enter_async_context(Health().serving()) for _ in range(4)]

@@ -54,6 +54,7 @@ async def once(founder: Cluster) -> weakref.ref[MemberRun]:
         return weakref.ref(run_of(member))
 
 
+@pytest.mark.slow
 async def test_nothing_is_left_of_members_that_have_ended() -> None:
     async with Cluster(ANY, settings=LOCAL) as founder:
         for _ in range(3):

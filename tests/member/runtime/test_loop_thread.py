@@ -140,6 +140,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_a_thread_that_is_lost_ends_every_wait_and_a_later_start_works() -> None:
     done = run_python("-c", LOST, timeout=40, check=False)
     assert [line for line in done.stdout.splitlines() if THREAD_LOST not in line][-3:] == [

@@ -15,6 +15,7 @@ from rapid._member.transport import resolver
 from rapid.testing import virtual
 from tests.member.transport.authority import CertificateAuthority
 from tests.member.transport.name_server import SERVICE, name_server
+from tests.support.markers import SLOW
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -63,7 +64,7 @@ async def test_members_meet_behind_a_slow_name_server(network, zone, delay):
     assert network.now < delay + 7
 
 
-@pytest.mark.parametrize(("delay", "wait"), [(5.05, 21), (10.05, 42)])
+@pytest.mark.parametrize(("delay", "wait"), [(5.05, 21), pytest.param(10.05, 42, marks=SLOW)])
 @virtual
 async def test_a_witness_uses_a_slow_answer_that_its_wait_allows(network, zone, delay, wait):
     members = await start_three(network, zone, lambda seeds: discovery.witness(seeds, wait=wait))
@@ -97,6 +98,7 @@ async def count_lookups(zone, seconds):
     return zone.asked.total()
 
 
+@pytest.mark.slow
 @virtual
 async def test_only_exclusive_work_or_a_missing_seed_needs_frequent_lookups(network, zone):
     members = await start_three(network, zone)

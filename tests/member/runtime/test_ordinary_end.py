@@ -173,6 +173,7 @@ def removal(changes: blocking.Changes) -> rapid.Removal:
     raise AssertionError("closed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ENDS)
 def test_a_program_that_ends_has_left(how: str) -> None:
     with founder() as (cluster, changes):
@@ -183,6 +184,7 @@ def test_a_program_that_ends_has_left(how: str) -> None:
         assert "ignored" not in done.stderr
 
 
+@pytest.mark.slow
 def test_what_was_not_closed_is_named_in_a_warning() -> None:
     with founder() as (cluster, changes):
         command = [sys.executable, "-W", "default", "-c", PROGRAM, str(cluster.endpoint), "main returns"]
@@ -191,6 +193,7 @@ def test_what_was_not_closed_is_named_in_a_warning() -> None:
         assert f"the member {member} was not closed before the process ended" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_member_whose_departure_nobody_agrees_on_holds_the_process_up_for_exit_timeout_only() -> None:
     program = (
         "import sys, rapid\n"
@@ -208,6 +211,7 @@ def test_a_member_whose_departure_nobody_agrees_on_holds_the_process_up_for_exit
     assert (done.returncode, done.stderr.count(b"the departure was not agreed on")) == (0, 2)
 
 
+@pytest.mark.slow
 def test_a_task_that_a_provider_has_left_does_not_keep_the_process_from_ending() -> None:
     """It is destroyed when Python ends, which is logged, and no thread can be started then."""
     program = (
@@ -299,6 +303,7 @@ async def test_a_block_that_times_out_has_left(others: list[rapid.Change]) -> No
     await until(lambda: gone(others) == [True])
 
 
+@pytest.mark.slow
 async def test_a_second_cancellation_closes_at_once(others: list[rapid.Change]) -> None:
     cluster = joining(others, settings=Settings.local(exit_timeout=8000))
     entered = asyncio.Event()
@@ -356,6 +361,7 @@ async def test_a_block_that_fails_has_left(others: list[rapid.Change]) -> None:
     await until(lambda: gone(others) == [True])
 
 
+@pytest.mark.slow
 async def test_a_start_that_waits_for_more_than_come_leaves_what_it_had_entered(
     others: list[rapid.Change], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -395,7 +401,7 @@ def start_in_vain_blocking(seed: rapid.Endpoint) -> None:
         blocking.Cluster(ANY, seeds=[seed], settings=HASTY).start()
 
 
-@pytest.mark.parametrize("joiners", [1, 6])
+@pytest.mark.parametrize("joiners", [pytest.param(1, marks=pytest.mark.slow), 6])
 async def test_a_start_whose_deadline_falls_into_its_admission_leaves_no_dead_member(joiners: int) -> None:
     told: list[rapid.Change] = []
     wait = 0.5

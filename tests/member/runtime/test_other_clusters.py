@@ -59,6 +59,7 @@ async def test_another_cluster_is_told_of_once() -> None:
             assert own.view.size == 2
 
 
+@pytest.mark.slow
 async def test_a_restarted_seed_is_found_after_discovery_listed_nobody() -> None:
     address = f"127.0.0.1:{free_port()}"
     listed = [address]
@@ -169,6 +170,7 @@ def test_what_is_no_cluster_name(name: Any) -> None:
         Cluster(V4, cluster_name=name)
 
 
+@pytest.mark.slow
 async def test_who_cannot_be_reached_is_told_so() -> None:
     async with AsyncExitStack() as stack:
         a = await member(stack, V4)

@@ -7,6 +7,7 @@ import pytest
 
 import rapid
 from rapid.testing import virtual
+from tests.support.markers import slow_for
 
 OPTIONS = {
     "seeds": lambda folder: {},
@@ -62,7 +63,7 @@ class Service:
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("works", [False, True])
-@pytest.mark.parametrize("options", OPTIONS)
+@pytest.mark.parametrize("options", slow_for(OPTIONS, "directory"))
 @virtual
 async def test_starts_restarts_and_stops_log_no_warning(network, tmp_path, options, works):
     service = Service(network, tmp_path, 3, options, works)

@@ -75,6 +75,7 @@ def without_relays(monkeypatch):
     monkeypatch.setattr(Views, "list_relays", lambda *_: [])
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_relays")
 def test_a_broken_link_shows_on_both_ends_until_it_is_repaired(printed):
     async def main(network):
@@ -111,6 +112,7 @@ def test_a_broken_link_shows_on_both_ends_until_it_is_repaired(printed):
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_relays")
 def test_a_new_grantor_that_cannot_reach_a_member_says_that_nobody_gets_a_lock():
     async def main(network):
@@ -134,6 +136,7 @@ def test_a_new_grantor_that_cannot_reach_a_member_says_that_nobody_gets_a_lock()
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("silent", [True, False])
 def test_a_failover_makes_no_survivor_unready_and_prints_nothing(printed, silent):
     async def main(network):
@@ -149,6 +152,7 @@ def test_a_failover_makes_no_survivor_unready_and_prints_nothing(printed, silent
     VirtualNetwork().run(main)
 
 
+@pytest.mark.verify
 @pytest.mark.parametrize("voters", [1, 3])
 def test_a_long_hand_off_or_owning_nothing_makes_no_member_unready(voters):
     async def app(cluster):
@@ -191,6 +195,7 @@ def test_a_member_that_gets_no_lease_is_not_ready(monkeypatch):
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 def test_a_lost_quorum_is_printed_once_and_named_in_each_error(printed):
     async def main(network):
         (a, b, c), take = await start_with_locks(network)
@@ -209,6 +214,7 @@ def test_a_lost_quorum_is_printed_once_and_named_in_each_error(printed):
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 def test_a_member_is_ready_as_soon_as_its_quorum_is_back():
     async def main(network):
         members, _ = await start_with_locks(network)
@@ -238,6 +244,7 @@ def test_a_new_cluster_leaves_no_trace_of_the_lost_quorum(way):
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 def test_an_outranked_member_is_ready_only_if_it_has_no_exclusive_work(printed):
     async def app(cluster):
         async with rapid.shards(cluster, 4, lambda *_: asyncio.Event().wait()):

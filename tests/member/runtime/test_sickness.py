@@ -62,6 +62,7 @@ async def run_shards(stack, members):
     return running, twice
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answer", [False, "hangs"])
 @virtual
 async def test_eight_clients_skip_a_sick_backend_until_it_recovers(network, answer):
@@ -82,6 +83,7 @@ async def test_eight_clients_skip_a_sick_backend_until_it_recovers(network, answ
     assert backend.me.metadata == role
 
 
+@pytest.mark.slow
 @virtual
 async def test_work_leaves_sick_members_and_all_may_be_sick_without_losing_the_quorum(network):
     services = [Service() for _ in range(3)]

@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from rapid import Settings, blocking
+from tests.support.markers import SLOW
 
 pytestmark = pytest.mark.linux
 
@@ -71,6 +72,7 @@ def beside_a_frozen_voter(style, failures):
         yield survivor, children[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("style", "number"), WAYS)
 def test_the_survivor_keeps_its_quorum(style, number):
     with beside_a_frozen_voter(style, 4) as (survivor, leaver):
@@ -81,6 +83,7 @@ def test_the_survivor_keeps_its_quorum(style, number):
         survivor.wait_for(predicate=lambda view: view.size == 1, timeout=10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("style", "number"), WAYS)
 def test_a_second_signal_ends_the_stay(style, number):
     with beside_a_frozen_voter(style, 100) as (_, leaver):
@@ -91,7 +94,9 @@ def test_a_second_signal_ends_the_stay(style, number):
         assert "the departure was not agreed on" in leaver.stderr.read()
 
 
-@pytest.mark.parametrize("kind", ["schedule", "singleton", "locks"])
+@pytest.mark.parametrize(
+    "kind", [pytest.param("schedule", marks=SLOW), "singleton", pytest.param("locks", marks=SLOW)]
+)
 def test_a_context_ends_while_its_job_hangs(kind, monkeypatch):
     for module in ("term", "supervisor", "job"):
         monkeypatch.setattr(f"rapid._features.work.{module}.ABANDON_AFTER", 0.1)

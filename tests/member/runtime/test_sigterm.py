@@ -10,6 +10,7 @@ import pytest
 from rapid import Settings, blocking
 from tests.member.runtime.test_ordinary_end import founder, removal
 from tests.real.platforms.isolation import unshare
+from tests.support.markers import slow_except, slow_for
 from tests.support.processes import run_command
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="SIGTERM cannot be handled")
@@ -222,21 +223,24 @@ def run(seed, how, path="", launcher=()):
 
 @pytest.mark.parametrize(
     "how",
-    [
-        "blocking",
+    slow_for(
+        [
+            "blocking",
+            "in a long call",
+            *(
+                pytest.param(how, marks=pytest.mark.verify)
+                for how in (
+                    "started on a thread",
+                    "holding the library's lock",
+                    "second member",
+                    "restored before a long call",
+                    "invalid handler",
+                    "holding the GIL",
+                )
+            ),
+        ],
         "in a long call",
-        *(
-            pytest.param(how, marks=pytest.mark.verify)
-            for how in (
-                "started on a thread",
-                "holding the library's lock",
-                "second member",
-                "restored before a long call",
-                "invalid handler",
-                "holding the GIL",
-            )
-        ),
-    ],
+    ),
 )
 def test_the_member_leaves_and_the_signal_ends_the_process(how):
     with founder() as (cluster, changes):
@@ -247,15 +251,18 @@ def test_the_member_leaves_and_the_signal_ends_the_process(how):
 
 @pytest.mark.parametrize(
     "how",
-    [
+    slow_except(
+        [
+            "chained later",
+            "chained earlier",
+            "removed from asyncio",
+            *(
+                pytest.param(how, marks=pytest.mark.verify)
+                for how in ("around uvicorn", "removed from uvloop", "chained over a thread's member")
+            ),
+        ],
         "chained later",
-        "chained earlier",
-        "removed from asyncio",
-        *(
-            pytest.param(how, marks=pytest.mark.verify)
-            for how in ("around uvicorn", "removed from uvloop", "chained over a thread's member")
-        ),
-    ],
+    ),
 )
 def test_the_member_leaves_once_the_program_has_restored_the_default(how):
     with founder() as (cluster, changes):
@@ -291,6 +298,7 @@ def test_other_members_do_not_leave(how, tmp_path):
         cluster.close()
 
 
+@pytest.mark.slow
 def test_the_handlers_of_the_program_and_forked_children_are_untouched():
     with founder() as (cluster, _):
         done = run(cluster, "own handlers")

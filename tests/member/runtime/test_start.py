@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.markers import SLOW
 from tests.support.processes import run_python
 
 GATED = """
@@ -143,24 +144,28 @@ def succeeds(program: str) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.parametrize("method", ["start", "bind"])
+@pytest.mark.parametrize("method", [pytest.param("start", marks=SLOW), "bind"])
 def test_the_callers_loop_goes_on_while_the_first_start_loads_grpc(method: str) -> None:
     succeeds(GATED + FREE.format(method=method))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["close()", "leave()", "__aexit__(None, None, None)"])
 def test_a_member_that_is_ended_while_grpc_is_loaded_never_listens(end: str) -> None:
     succeeds(GATED + ENDED.format(end=end))
 
 
+@pytest.mark.slow
 def test_a_start_that_is_cancelled_while_grpc_is_loaded_hinders_no_other() -> None:
     succeeds(GATED + CANCELLED)
 
 
+@pytest.mark.slow
 def test_who_is_loading_grpc_cannot_be_started_again() -> None:
     succeeds(GATED + TWICE)
 
 
+@pytest.mark.slow
 def test_members_that_start_together_load_grpc_once() -> None:
     succeeds(GATED + SEVERAL)
 

@@ -14,6 +14,7 @@ import rapid
 from rapid._base.concurrency.tasks import create_held_task
 from rapid.testing import virtual
 from tests.features.work.test_leftovers import find_warnings
+from tests.support.markers import SLOW
 from tests.support.waiting import until, wait_until
 
 
@@ -177,7 +178,7 @@ def warm_up(steps, seconds):
     return lambda member: asyncio.gather(run(member))
 
 
-@pytest.mark.parametrize("pause", [0, 2.5, 4])
+@pytest.mark.parametrize("pause", [0, 2.5, pytest.param(4, marks=SLOW)])
 @pytest.mark.parametrize("seconds", [0.5, 2.9])
 @virtual
 async def test_waits_for_futures_do_not_add_up_and_a_removal_follows_its_join(network, seconds, pause):

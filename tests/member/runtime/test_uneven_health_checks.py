@@ -36,11 +36,13 @@ async def count_returns(network, check=is_well):
     return 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", [is_well, hangs_if_broken])
 def test_an_unhealthy_member_stays_out_until_it_is_repaired(check):
     assert VirtualNetwork(seed=0).run(lambda network: count_returns(network, check)) == 0
 
 
+@pytest.mark.slow
 def test_planted_a_member_that_ignores_its_observers_is_readmitted(monkeypatch):
     monkeypatch.setattr(RejoinCheck, "on_examined", lambda *_: None)
     assert VirtualNetwork(seed=0).run(count_returns) > 0

@@ -46,6 +46,7 @@ async def test_an_update_without_a_change_returns_the_present_view() -> None:
         assert a.view.version == 1
 
 
+@pytest.mark.slow
 async def test_updates_at_once_all_return_and_the_last_one_decides() -> None:
     async with Cluster(ANY) as a, Cluster(ANY, seeds=[a.endpoint]) as b:
         views = await asyncio.gather(

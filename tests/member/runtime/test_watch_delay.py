@@ -12,6 +12,7 @@ import pytest
 import rapid
 from rapid.testing import virtual
 from tests.features.work.test_leftovers import find_warnings
+from tests.support.markers import SLOW
 from tests.support.waiting import wait_until
 
 SHORT = (0.0, 0.3, 1.0, 2.0, 2.9)
@@ -27,7 +28,7 @@ def count_late_warnings(network):
     return sum("futures end" in one["remedy"] for one in find_warnings(network, "has fallen behind"))
 
 
-@pytest.mark.parametrize("has_batch", [False, True])
+@pytest.mark.parametrize("has_batch", [pytest.param(False, marks=SLOW), True])
 @virtual
 async def test_slow_futures_hide_no_short_lived_member(network, has_batch):
     (watcher, *_), calls, expected = await network.start(3), [], []
@@ -50,6 +51,7 @@ async def test_slow_futures_hide_no_short_lived_member(network, has_batch):
     assert count_late_warnings(network) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durations", [SHORT, SHORT * 3 + LONG, LONG], ids=["short", "mixed", "long"])
 @pytest.mark.parametrize("churn", ["rare", "new addresses", "same addresses"])
 @virtual(seeds=2)

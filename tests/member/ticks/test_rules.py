@@ -11,6 +11,7 @@ from dateutil import tz
 from rapid._member.ticks.rules import COUNT_LIMIT, SECOND, CronTicks, PeriodicTicks, read_rule, to_datetime
 from rapid._member.ticks.zones import load_zone
 from rapid.errors import SettingsError
+from tests.support.markers import SLOW
 
 BERLIN = load_zone("Europe/Berlin")
 
@@ -65,7 +66,7 @@ def test_counting_the_ticks_of_a_cron_expression_is_bounded():
 
 
 @pytest.mark.parametrize("name", ["Australia/Lord_Howe", "America/Santiago", "Europe/Dublin"])
-@pytest.mark.parametrize("cron", ["15 2 * * *", "0 0 * * *", "* 2 1-7 4,10 0"])
+@pytest.mark.parametrize("cron", ["15 2 * * *", "0 0 * * *", pytest.param("* 2 1-7 4,10 0", marks=SLOW)])
 def test_a_zone_of_pytz_gives_the_instants_of_its_name_for_a_whole_year(name, cron):
     ticks, expected = CronTicks(cron, pytz.timezone(name)), CronTicks(cron, load_zone(name))
     assert ticks.rule == expected.rule

@@ -23,6 +23,7 @@ from rapid._member.transport.streams import METHOD
 from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
 from tests.support.library_loop import on_library_loop
+from tests.support.markers import SLOW
 from tests.support.processes import run_command
 from tests.support.waiting import until
 
@@ -81,7 +82,11 @@ async def relay(to: Endpoint) -> AsyncIterator[Relay]:
 
 
 @pytest.mark.parametrize(
-    ("side", "timeouts"), [("client", ["KEEPALIVE"]), ("server", ["SERVER_KEEPALIVE", "SERVER_PING_TIMEOUT"])]
+    ("side", "timeouts"),
+    [
+        pytest.param("client", ["KEEPALIVE"], marks=SLOW),
+        ("server", ["SERVER_KEEPALIVE", "SERVER_PING_TIMEOUT"]),
+    ],
 )
 @on_library_loop
 async def test_an_unanswered_ping_ends_a_connection(

@@ -384,6 +384,7 @@ async def test_what_comes_drop_by_drop_has_an_end(monkeypatch: pytest.MonkeyPatc
         assert b.transport.held.size == 0
 
 
+@pytest.mark.slow
 @on_library_loop
 async def test_others_are_heard_while_a_large_message_is_read() -> None:
     large = Snapshot(Endpoint("10.0.0.1", 1), crowd(20_000))

@@ -67,6 +67,7 @@ async def test_a_name_that_does_not_resolve_says_so() -> None:
         assert [refused for _, refused in a.failures] == [False, False]
 
 
+@pytest.mark.slow
 @on_library_loop
 async def test_a_name_that_takes_for_ever_holds_up_no_other(
     names: Names, monkeypatch: pytest.MonkeyPatch

@@ -41,6 +41,7 @@ async def test_twenty_requests_are_answered_at_once_and_then_ten_a_second(clock)
     assert stats == {"status_requests": 50, "rejected:status": 40}
 
 
+@pytest.mark.slow
 async def test_costly_answers_take_a_twentieth_of_the_thread(clock):
     def describe(_):
         clock.now += 0.05

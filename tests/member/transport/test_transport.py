@@ -161,6 +161,7 @@ async def test_a_name_that_does_not_resolve_is_no_refusal() -> None:
         assert "does not resolve" in str(a.transport.last_error(nowhere))
 
 
+@pytest.mark.slow
 @on_library_loop
 async def test_a_peer_that_accepts_and_says_nothing_is_silent() -> None:
     hung = asyncio.Event()
@@ -270,6 +271,7 @@ async def test_the_oldest_is_dropped_when_a_queue_is_full() -> None:
         assert a.stats["dropped:queue"] == 4
 
 
+@pytest.mark.slow
 @on_library_loop
 async def test_a_message_above_the_frame_limit_arrives() -> None:
     settings = Settings.lan(message_limit=65536)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.markers import SLOW
 from tests.support.processes import run_python
 
 PROGRAM = """
@@ -26,6 +27,6 @@ assert grpc.aio.server is grpc.aio.insecure_channel is grpc.aio.secure_channel i
 """
 
 
-@pytest.mark.parametrize("tls", ["", "tls"])
+@pytest.mark.parametrize("tls", ["", pytest.param("tls", marks=SLOW)])
 def test_members_join_and_call_while_the_factories_are_replaced(tls):
     assert run_python("-c", PROGRAM, tls, timeout=100).stdout == "hello\n"

@@ -11,6 +11,7 @@ from rapid.protocol.messages import Decided, Joiners, JoinRequest, Probe, Snapsh
 from rapid.protocol.outputs import JoinFailed
 from rapid.settings import Settings
 from rapid.simulation import Processors, World
+from tests.support.markers import SLOW
 
 FOUNDER = "m0:7400"
 
@@ -47,7 +48,16 @@ def first_sponsor(world, kind, act):
     return found
 
 
-@pytest.mark.parametrize(("seeds", "running"), [(1, 1), (1, 0), (3, 0), (3, 1), (3, 3)])
+@pytest.mark.parametrize(
+    ("seeds", "running"),
+    [
+        (1, 1),
+        (1, 0),
+        pytest.param(3, 0, marks=SLOW),
+        pytest.param(3, 1, marks=SLOW),
+        pytest.param(3, 3, marks=SLOW),
+    ],
+)
 def test_nobody_probes_or_serves_more_than_a_few_joiners(seeds, running):
     world, sent = crowd(200, seeds=seeds, running=running, processors=Processors.measured(members=1))
     world.start()
@@ -86,7 +96,9 @@ def test_the_wards_of_a_sponsor_that_fails_with_the_view_get_it_from_their_obser
     assert sent[JoinRequest].total() == 59, "nobody had to ask the seed again"
 
 
-@pytest.mark.parametrize("number", [1, 9, 18, 30, 59])
+@pytest.mark.parametrize(
+    "number", [pytest.param(1, marks=SLOW), 9, pytest.param(18, marks=SLOW), 30, pytest.param(59, marks=SLOW)]
+)
 def test_a_joiner_that_fails_its_health_check_is_not_admitted(number):
     world = World(1)
     sick = f"m{number}:7400"
@@ -129,6 +141,7 @@ def test_a_joiner_that_gives_up_is_not_admitted_on_its_sponsors_report():
     assert sizes(world) == [1, 59]
 
 
+@pytest.mark.slow
 def test_a_joiner_outlasts_its_timeout_while_the_crowd_grows():
     settings = Settings.lan(join_timeout=2.0, join_attempt_timeout=0.3)
     world, _ = crowd(400, settings=settings, processors=Processors(accepted=1e-3, members=1))
@@ -147,6 +160,7 @@ def test_a_joiner_backs_off_from_a_seed_that_is_overloaded():
     assert max(sent[JoinRequest].values()) <= 4
 
 
+@pytest.mark.slow
 def test_with_few_voters_a_decision_spreads_along_the_overlay():
     world, sent = crowd(150, voters=3)
     world.start()

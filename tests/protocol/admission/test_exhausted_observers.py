@@ -5,6 +5,7 @@ import pytest
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import JoinFailed
 from rapid.simulation import Link, World
+from tests.support.markers import SLOW
 
 NOT_CONNECTING = Link(connects=False)
 
@@ -33,7 +34,8 @@ def explain_failure(world, joiner):
 
 
 @pytest.mark.parametrize(
-    ("size", "voters", "exhausted"), [(3, None, 1), (5, None, 2), (8, 3, 1), (24, None, 1)]
+    ("size", "voters", "exhausted"),
+    [(3, None, 1), (5, None, 2), (8, 3, 1), pytest.param(24, None, 1, marks=SLOW)],
 )
 def test_the_other_observers_admit_the_joiner(size, voters, exhausted):
     world, joiner, observers = prepare(size, voters, exhausted)

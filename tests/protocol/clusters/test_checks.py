@@ -55,6 +55,7 @@ def test_a_member_that_is_unhealthy_for_short_times_stays() -> None:
     assert agree(nodes, 6)
 
 
+@pytest.mark.slow
 def test_the_failed_health_checks_of_one_observer_remove_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     net = Net(checks=True)
     nodes = net.form(30)

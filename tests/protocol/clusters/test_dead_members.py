@@ -4,6 +4,7 @@ from statistics import median
 
 import pytest
 
+from tests.support.markers import SLOW
 from tests.virtual.availability.grid import STORIES
 
 
@@ -17,7 +18,7 @@ from tests.virtual.availability.grid import STORIES
         ("one-way/stalls/5", 30.0),
         ("silent/starved/5", 23.0),
         ("one-way/starved/3", 30.0),
-        ("killed/starved/10/leases", 30.0),
+        pytest.param("killed/starved/10/leases", 30.0, marks=SLOW),
         pytest.param("silent/spike/50", 11.5, marks=pytest.mark.verify),
     ],
 )

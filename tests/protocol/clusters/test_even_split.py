@@ -36,6 +36,7 @@ def test_a_split_of_ten_seconds_evicts_nobody_among_many_voters(seed):
     assert not count_evictions(world, members, formed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [[1], pytest.param(range(10), marks=LONG)])
 def test_a_short_split_of_many_voters_never_costs_most_of_a_half(seeds):
     assert max(split_briefly(22, seed)["evictions"] for seed in seeds) <= 5

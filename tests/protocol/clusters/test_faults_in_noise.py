@@ -7,6 +7,7 @@ import pytest
 from rapid.detection.link_quality import LinkQuality
 from rapid.simulation import ANY, Link, Uniform
 from tests.protocol.clusters.test_noisy_network import cluster
+from tests.support.markers import slow_for
 
 
 def spike(world):
@@ -42,7 +43,7 @@ def is_removed_in_time(fault, before, seed=1):
 
 
 @pytest.mark.parametrize("before", [spike, slight_loss])
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", slow_for(FAULTS, "lossy rack"))
 def test_faulty_members_go_about_as_quickly_as_without_a_rule_against_noise(fault, before):
     # In one run of ten, a member of the lossy rack is lucky with its packets. Most of nine runs are that
     # lucky once in a thousand times.
@@ -51,6 +52,7 @@ def test_faulty_members_go_about_as_quickly_as_without_a_rule_against_noise(faul
     )
 
 
+@pytest.mark.slow
 def test_the_check_finds_noise_that_never_ends(monkeypatch):
     monkeypatch.setattr(LinkQuality, "measure_noise", lambda *arguments: 1.0)
     assert not is_removed_in_time("bad links", spike)
@@ -66,6 +68,7 @@ def seconds_to_remove_a_killed_process(voters, seed):
     return world.now - began
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", [10, 3])
 def test_a_killed_process_goes_within_seconds_in_heavy_loss(voters):
     assert median(seconds_to_remove_a_killed_process(voters, seed) for seed in range(7)) < 3

@@ -18,6 +18,7 @@ from rapid.protocol.transitions import enter
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.by_seed import run_seed
 from tests.protocol.builders import configuration, new_node
+from tests.support.markers import slow_for
 
 BEFORE = configuration(3)
 ME, PEER, _ = BEFORE.members
@@ -122,7 +123,7 @@ def test_a_snapshot_ends_the_steps_of_an_earlier_cut():
     assert node.configuration is later
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", slow_for(range(6), 0, 3, 4))
 def test_random_worlds_pass_when_every_cut_takes_steps(seed, monkeypatch):
     advance, pauses = Applier.advance, []
 

@@ -12,6 +12,7 @@ from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.scenarios import stable_cluster
 from tests.simulation.scenarios import version
+from tests.support.markers import SLOW
 
 LAN = Settings.lan()
 
@@ -48,7 +49,9 @@ def test_a_member_that_leaves_is_removed_within_a_second() -> None:
     assert removal.left
 
 
-@pytest.mark.parametrize(("size", "going"), [(20, 8), (50, 24), (30, 25), (40, 30)])
+@pytest.mark.parametrize(
+    ("size", "going"), [(20, 8), pytest.param(50, 24, marks=SLOW), (30, 25), pytest.param(40, 30, marks=SLOW)]
+)
 def test_members_that_leave_together_are_removed_in_few_views(size: int, going: int) -> None:
     """No member waits for a probe or a timeout, although nobody probes those that have left."""
     world = stable_cluster(size, 1)
@@ -81,6 +84,7 @@ def test_all_members_can_leave_at_once() -> None:
         assert outcomes(world) == [Left(agreed=True)] * size
 
 
+@pytest.mark.slow
 def test_members_that_leave_in_large_numbers_are_not_reported_as_failed() -> None:
     for seed, size, going in ((8, 9, 6), (9, 16, 12), (2, 29, 28)):
         world = stable_cluster(size, seed)

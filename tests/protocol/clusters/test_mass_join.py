@@ -8,6 +8,7 @@ from rapid.detection import slow_start
 from rapid.protocol.admission import intake
 from rapid.protocol.messages import Probe
 from rapid.simulation import Processors, World
+from tests.support.markers import SLOW
 
 SIZE = 120
 
@@ -86,7 +87,7 @@ def test_first_probes_that_wait_for_a_second_overtake_the_view():
         assert count_early_probes(start_crowd(4)) > 30
 
 
-@pytest.mark.parametrize(("slowness", "delay"), [(0.5, 3.0), (1, 0.0), (2, 3.0)])
+@pytest.mark.parametrize(("slowness", "delay"), [(0.5, 3.0), (1, 0.0), pytest.param(2, 3.0, marks=SLOW)])
 def test_stragglers_get_in_while_the_others_connect(slowness, delay):
     world = start_crowd(slowness, stragglers=9)
     run_until_admitted(world)

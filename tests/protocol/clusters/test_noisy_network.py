@@ -10,6 +10,7 @@ from rapid.detection.credibility import Credibility
 from rapid.detection.link_quality import LinkQuality
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.simulation import ANY, Flap, Link, World
+from tests.support.markers import SLOW, slow_except
 
 
 def cluster(size, voters, seed=1):
@@ -28,12 +29,14 @@ def is_anyone_removed(link, size=16, voters=16, seconds=60.0, seed=1):
     return world.run_until(lambda: world.newest.size < len(members), seconds + 15.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", [16, 3])
 @pytest.mark.parametrize("tcp", [True, False])
 def test_a_minute_of_loss_on_all_links_removes_nobody(tcp, voters) -> None:
     assert not is_anyone_removed(Link(loss=0.3, tcp=tcp), voters=voters)
 
 
+@pytest.mark.slow
 def test_the_check_finds_observers_that_ignore_the_noise(monkeypatch) -> None:
     monkeypatch.setattr(LinkQuality, "_lasts", lambda *arguments: False)
     assert any(is_anyone_removed(Link(loss=0.3, tcp=True), seed=seed) for seed in range(1, 10))
@@ -56,8 +59,8 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize(("tcp", "voters"), [(True, 16), (False, 3)])
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize(("tcp", "voters"), [pytest.param(True, 16, marks=SLOW), (False, 3)])
+@pytest.mark.parametrize("fault", slow_except(FAULTS, "crash"))
 def test_a_faulty_member_is_removed_alone_while_all_links_lose_a_tenth(fault, tcp, voters) -> None:
     world, members = cluster(16, voters)
     world.link(ANY, ANY, Link(loss=0.1, tcp=tcp))
@@ -67,6 +70,7 @@ def test_a_faulty_member_is_removed_alone_while_all_links_lose_a_tenth(fault, tc
     assert world.view_of(members[0]).size == 15
 
 
+@pytest.mark.slow
 def test_a_dead_member_is_removed_however_noisy_the_network_is() -> None:
     world, members = cluster(16, 16)
     world.link(ANY, ANY, Link(loss=0.3, tcp=True))
@@ -76,8 +80,10 @@ def test_a_dead_member_is_removed_however_noisy_the_network_is() -> None:
     assert set(world.newest.endpoints) == set(members[:-1])
 
 
-@pytest.mark.parametrize("voters", [10, 3])
-@pytest.mark.parametrize(("outage", "gap"), [(7.0, 40.0), (7.0, 0.0), (30.0, 0.0)])
+@pytest.mark.parametrize("voters", [pytest.param(10, marks=SLOW), 3])
+@pytest.mark.parametrize(
+    ("outage", "gap"), [pytest.param(7.0, 40.0, marks=SLOW), (7.0, 0.0), pytest.param(30.0, 0.0, marks=SLOW)]
+)
 def test_outages_of_one_link_after_another_remove_nobody(outage, gap, voters) -> None:
     world, members = cluster(10, voters)
     for observer, _ in Counter(world.newest.observers(members[5])).most_common(3):
@@ -100,6 +106,7 @@ def unstable_in_noise():
     return world, members
 
 
+@pytest.mark.slow
 def test_an_unstable_member_that_most_observers_reach_stays_in_noise_and_blocks_nothing() -> None:
     world, members = unstable_in_noise()
     assert world.stats()["objections"]
@@ -108,6 +115,7 @@ def test_an_unstable_member_that_most_observers_reach_stays_in_noise_and_blocks_
     assert members[5] in world.newest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("owner", "rule"), [(Epoch, "_objects"), (Credibility, "is_opposed")])
 def test_the_check_finds_objections_that_are_not_made_or_ignored(owner, rule, monkeypatch) -> None:
     monkeypatch.setattr(owner, rule, lambda *arguments: False)

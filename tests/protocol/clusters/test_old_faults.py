@@ -9,6 +9,7 @@ from rapid.protocol.epoch.epoch import Epoch
 from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.random_worlds.one_faulty import OldFaults
+from tests.support.markers import SLOW
 
 SIZE = 20
 LATER = 200.0
@@ -49,6 +50,7 @@ def lone_observers(world: World, member: Endpoint, subject: Endpoint, count: int
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "both"), [pytest.param(1, True, marks=pytest.mark.verify), (2, False)])
 def test_three_faults_hours_apart_remove_nobody(seed: int, both: bool) -> None:
     world, members = stable_cluster(SIZE, seed)
@@ -62,6 +64,7 @@ def test_three_faults_hours_apart_remove_nobody(seed: int, both: bool) -> None:
     assert world.stats()["reports_withdrawn"] >= 3, "else none of the faults was reported"
 
 
+@pytest.mark.slow
 def test_three_faults_within_a_minute_add_up() -> None:
     """The counterpart: a member that loses one link after the other is removed."""
     world, members = stable_cluster(30, 1)
@@ -73,6 +76,7 @@ def test_three_faults_within_a_minute_add_up() -> None:
     assert set(gone) == {subject}
 
 
+@pytest.mark.slow
 def test_the_check_finds_reports_that_are_never_withdrawn(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted bug: reports stand as long as their configuration."""
     monkeypatch.setattr(Epoch, "_review", lambda epoch, subject, now: None)
@@ -86,11 +90,13 @@ def test_the_check_finds_reports_that_are_never_withdrawn(monkeypatch: pytest.Mo
     assert version(world, members[0]) > before
 
 
+@pytest.mark.slow
 def test_two_faults_hours_apart_remove_nobody_where_three_members_vote() -> None:
     """A voter that did not reach a member says so when it reaches it again."""
     assert OldFaults(120).run().problem is None
 
 
+@pytest.mark.slow
 def test_the_check_finds_voters_that_never_say_that_they_reach_a_member_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -118,6 +124,7 @@ def test_all_members_have_equal_gossip_after_a_withdrawal() -> None:
     assert len(digests) == 1
 
 
+@pytest.mark.slow
 def test_a_fault_that_comes_back_is_reported_again() -> None:
     world, members = stable_cluster(16, 2)
     subject = members[9]
@@ -131,7 +138,19 @@ def test_a_fault_that_comes_back_is_reported_again() -> None:
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("size", [3, 4, 5, 6, 7, 9, 12, 14])
+@pytest.mark.parametrize(
+    "size",
+    [
+        3,
+        4,
+        pytest.param(5, marks=SLOW),
+        pytest.param(6, marks=SLOW),
+        pytest.param(7, marks=SLOW),
+        pytest.param(9, marks=SLOW),
+        pytest.param(12, marks=SLOW),
+        pytest.param(14, marks=SLOW),
+    ],
+)
 @pytest.mark.parametrize("both", [True, False])
 def test_a_member_with_two_bad_links_has_no_other_removed(size: int, both: bool) -> None:
     for seed in range(3):

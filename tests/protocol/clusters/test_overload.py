@@ -37,10 +37,12 @@ def load_while_stalled():
     return (world.counts["inputs_queued_in_pause"] - before) / idle
 
 
+@pytest.mark.slow
 def test_stalled_voters_get_about_their_idle_load() -> None:
     assert load_while_stalled() < 1.8
 
 
+@pytest.mark.slow
 def test_the_check_finds_probes_that_do_not_back_off(monkeypatch) -> None:
     monkeypatch.setattr(pacing, "BACKOFF_AFTER", 10**6)
     assert load_while_stalled() > 1.8
@@ -87,6 +89,7 @@ def crash_among_lease_holders():
     return longest, world
 
 
+@pytest.mark.slow
 def test_a_new_view_queues_less_than_two_messages_per_member_at_the_keeper() -> None:
     longest, world = crash_among_lease_holders()
     assert longest < 200

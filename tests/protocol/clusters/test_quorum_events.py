@@ -19,6 +19,7 @@ from rapid.simulation import ANY, Link, Process, World
 from rapid.simulation.scenarios import stable_cluster
 from rapid.views.view import Change, ViewChange, ViewGap
 from tests.protocol.builders import configuration
+from tests.support.markers import SLOW
 
 LAN = Settings.lan()
 
@@ -68,6 +69,7 @@ def reaches_its_observers_only(size: int, seed: int, seconds: float = 25.0) -> t
     return world, life
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "seed"),
     [(40, 1), *(pytest.param(size, seed, marks=pytest.mark.verify) for size, seed in [(40, 2), (60, 1)])],
@@ -101,6 +103,7 @@ def all_lost(world: World) -> bool:
     return all(map(lost, world.live))
 
 
+@pytest.mark.slow
 def test_a_quorum_that_is_lost_again_is_reported_again() -> None:
     world, life = reaches_its_observers_only(40, 1)
     world.heal()
@@ -111,6 +114,7 @@ def test_a_quorum_that_is_lost_again_is_reported_again() -> None:
     settled(world)
 
 
+@pytest.mark.slow
 def test_a_subscriber_that_follows_only_these_events_ends_in_the_right_state() -> None:
     world = stable_cluster(40, 3)
     me = world.hosts[7].endpoint
@@ -158,11 +162,11 @@ def stays_lost(size: int, part: int, seed: int = 1, seconds: float = 200.0) -> N
     [
         (2, 1),
         (3, 1),
-        (4, 2),
-        (5, 2),
-        (9, 4),
-        (20, 9),
-        (40, 3),
+        pytest.param(4, 2, marks=SLOW),
+        pytest.param(5, 2, marks=SLOW),
+        pytest.param(9, 4, marks=SLOW),
+        pytest.param(20, 9, marks=SLOW),
+        pytest.param(40, 3, marks=SLOW),
         pytest.param(40, 12, marks=pytest.mark.verify),
     ],
 )
@@ -170,7 +174,9 @@ def test_a_quorum_is_not_restored_before_a_majority_answers(size: int, part: int
     stays_lost(size, part)
 
 
-@pytest.mark.parametrize("size", [4, 10, pytest.param(20, marks=pytest.mark.verify)])
+@pytest.mark.parametrize(
+    "size", [4, pytest.param(10, marks=SLOW), pytest.param(20, marks=pytest.mark.verify)]
+)
 def test_both_halves_report_a_restored_quorum_after_a_partition(size: int) -> None:
     world = stable_cluster(size, 1)
     members = [host.endpoint for host in world.hosts]
@@ -182,6 +188,7 @@ def test_both_halves_report_a_restored_quorum_after_a_partition(size: int) -> No
     settled(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.verify) for seed in range(3, 12))]
 )
@@ -309,8 +316,10 @@ def forgotten_with_the_epoch(plant: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("bug", "check"),
     [
-        (never_taken_back, lambda: test_a_quorum_is_restored_when_the_links_are_healed(40, 1)),
-        (any_answer_takes_it_back, lambda: stays_lost(60, 3)),
+        pytest.param(
+            never_taken_back, lambda: test_a_quorum_is_restored_when_the_links_are_healed(40, 1), marks=SLOW
+        ),
+        pytest.param(any_answer_takes_it_back, lambda: stays_lost(60, 3), marks=SLOW),
         (forgotten_with_the_epoch, test_an_evicted_member_reports_a_restored_quorum_with_its_next_view),
     ],
 )
@@ -323,6 +332,7 @@ def test_the_tests_above_find_planted_bugs(
         check()
 
 
+@pytest.mark.slow
 def test_a_member_survives_a_quorum_that_is_lost_for_days() -> None:
     """Short times stand for longer ones: it begins more than a thousand rounds."""
     settings = Settings.local(fast_round_timeout=0.002, coordinator_stagger=0.002)

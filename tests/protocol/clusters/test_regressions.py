@@ -15,6 +15,7 @@ from rapid.simulation import World
 from rapid.simulation.scenarios import stable_cluster
 from tests.protocol.harness import agree
 from tests.protocol.scripted_network import ScriptedNetwork, without_votes
+from tests.support.markers import SLOW
 
 
 def view_of(world: World, member: Endpoint) -> Configuration:
@@ -45,7 +46,7 @@ def test_a_joiner_that_missed_its_own_admission_and_removal_takes_a_new_id() -> 
     assert world.counts["node_ids_renewed"] == 1
 
 
-@pytest.mark.parametrize("size", [2, 3, 5, 12])
+@pytest.mark.parametrize("size", [2, 3, 5, pytest.param(12, marks=SLOW)])
 @pytest.mark.parametrize("outage", [6.0, 12.0])
 def test_members_that_were_all_cut_off_for_a_while_stay(size: int, outage: float) -> None:
     """Every edge is faulty when the network comes back: the alerts name everyone."""
@@ -186,7 +187,7 @@ def test_two_members_that_fail_together_are_removed_though_one_observer_each_is_
     assert pairs, "a cluster in which this can happen"
 
 
-@pytest.mark.parametrize("size", [16, 30])
+@pytest.mark.parametrize("size", [16, pytest.param(30, marks=SLOW)])
 def test_an_evicted_seed_founds_the_next_cluster_although_it_asks_other_former_members_each_round(size):
     world = stable_cluster(size, 1)
     first, *others = (host.endpoint for host in world.hosts)

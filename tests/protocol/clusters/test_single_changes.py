@@ -14,6 +14,7 @@ from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.scenarios import stable_cluster
 from tests.simulation.scenarios import version
+from tests.support.markers import SLOW
 from tests.virtual.availability.membership import form
 
 LAN = Settings.lan()
@@ -41,7 +42,7 @@ def changed(world: World, change: Callable[[World], None]) -> float:
 
 
 @pytest.mark.parametrize("change", [join, leave, update])
-@pytest.mark.parametrize("size", [5, 21, 30, 100])
+@pytest.mark.parametrize("size", [5, 21, 30, pytest.param(100, marks=SLOW)])
 def test_a_single_change_does_not_wait_for_a_gossip_interval(
     size: int, change: Callable[[World], None]
 ) -> None:
@@ -82,7 +83,10 @@ def count_views_of_two_kills(size, apart, seed=0):
     return version(world) - before
 
 
-@pytest.mark.parametrize(("size", "apart", "missed"), [(5, 0.0, 0), (5, 0.05, 0), (7, 0.0, 0), (7, 0.05, 5)])
+@pytest.mark.parametrize(
+    ("size", "apart", "missed"),
+    [(5, 0.0, 0), (5, 0.05, 0), pytest.param(7, 0.0, 0, marks=SLOW), pytest.param(7, 0.05, 5, marks=SLOW)],
+)
 def test_two_kills_share_a_view_as_often_as_with_0_5(size: int, apart: float, missed: int) -> None:
     assert sum(count_views_of_two_kills(size, apart, seed) > 1 for seed in range(25)) <= missed
 

@@ -8,6 +8,7 @@ import pytest
 from rapid.detection.link_quality import WINDOW, LinkQuality
 from rapid.protocol.epoch.proposer import Proposer
 from rapid.simulation import ANY, Link, Uniform, World
+from tests.support.markers import SLOW
 
 OUTAGES = (7.1, 4.5, 8.0, 14.0, 3.5, 21.0)
 
@@ -28,7 +29,7 @@ def each_seed(quick):
 
 
 @each_seed(8)
-@pytest.mark.parametrize("size", [3, 5, 7])
+@pytest.mark.parametrize("size", [3, 5, pytest.param(7, marks=SLOW)])
 def test_a_slow_minority_is_removed_even_if_it_is_most_of_an_observers_subjects(size, seeds):
     for seed in range(seeds):
         world, members = cluster(size, seed)
@@ -58,7 +59,12 @@ def is_anyone_evicted(seed, size, voters, parts, *, tcp=True):
 @each_seed(6)
 @pytest.mark.parametrize(
     ("size", "voters", "parts", "tcp"),
-    [(3, 3, 3, False), (3, 3, 3, True), (5, 5, 5, True), (5, 3, 5, True)],
+    [
+        (3, 3, 3, False),
+        (3, 3, 3, True),
+        pytest.param(5, 5, 5, True, marks=SLOW),
+        pytest.param(5, 3, 5, True, marks=SLOW),
+    ],
 )
 def test_an_outage_that_leaves_no_majority_connected_removes_nobody(size, voters, parts, tcp, seeds):
     assert not [seed for seed in range(seeds) if is_anyone_evicted(seed, size, voters, parts, tcp=tcp)]
@@ -75,6 +81,7 @@ def test_a_split_into_halves_evicts_nobody(seeds):
         assert world.stats()["Evicted"] == 0, seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("owner", "rule"), [(LinkQuality, "may_be_stalled"), (Proposer, "_removes_stalled")])
 def test_the_check_finds_members_that_act_on_the_alerts_of_an_outage(owner, rule, monkeypatch):
     monkeypatch.setattr(owner, rule, lambda *arguments: False)

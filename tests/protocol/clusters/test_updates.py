@@ -11,11 +11,12 @@ from rapid.protocol.messages import UpdateRequest
 from rapid.simulation import ANY, Link
 from tests.protocol.voting import at, expect_size, mixed_cluster, process, roles, view, voters
 from tests.simulation.scenarios import version
+from tests.support.markers import SLOW, slow_for
 
 SIZES = [(1, 0), (2, 0), (5, 0), (30, 0), (1, 4), (3, 2), (3, 30), (30, 5)]
 
 
-@pytest.mark.parametrize(("count", "others"), SIZES)
+@pytest.mark.parametrize(("count", "others"), slow_for(SIZES, (30, 0), (30, 5)))
 def test_all_members_have_new_metadata_in_one_view(count: int, others: int) -> None:
     world = mixed_cluster(count, others)
     before = version(world)
@@ -31,7 +32,7 @@ def test_all_members_have_new_metadata_in_one_view(count: int, others: int) -> N
     assert not cut.joined
 
 
-@pytest.mark.parametrize(("count", "others"), SIZES)
+@pytest.mark.parametrize(("count", "others"), slow_for(SIZES, (30, 0), (3, 30), (30, 5)))
 def test_updates_of_many_members_at_once_are_few_views(count: int, others: int) -> None:
     world = mixed_cluster(count, others)
     before = version(world)
@@ -42,7 +43,7 @@ def test_updates_of_many_members_at_once_are_few_views(count: int, others: int) 
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize(("count", "others"), [(5, 0), (30, 0), (1, 4), (3, 6)])
+@pytest.mark.parametrize(("count", "others"), [(5, 0), pytest.param(30, 0, marks=SLOW), (1, 4), (3, 6)])
 @pytest.mark.parametrize("after", [0.0, 0.001, 0.02, 0.05, 0.1, 0.15, 0.2, 0.4])
 def test_the_later_of_two_updates_in_a_row_holds(count: int, others: int, after: float) -> None:
     world = mixed_cluster(count, others)

@@ -14,6 +14,7 @@ from rapid.simulation.random_worlds.checks import Stability
 from tests.protocol.harness import Net, agree
 from tests.protocol.voting import at, expect_size, mixed_cluster, process, view, voters
 from tests.simulation.scenarios import expect_no_change, version
+from tests.support.markers import SLOW, slow_except
 
 LAN = Settings.lan()
 
@@ -28,7 +29,7 @@ def outcome(one: Process) -> Left | None:
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("others", [1, 2, 10, 60])
-@pytest.mark.parametrize("count", [1, 2, 3, 5])
+@pytest.mark.parametrize("count", [1, 2, 3, pytest.param(5, marks=SLOW)])
 def test_a_cluster_forms_with_the_voters_that_were_asked_for(count: int, others: int) -> None:
     world = mixed_cluster(count, others)
     assert voters(world) == set(map(str, at(*range(count))))
@@ -60,7 +61,10 @@ def test_two_workers_survive_a_crash_with_three_voters() -> None:
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("part", [0.25, 0.5, 0.75, 1.0])
-@pytest.mark.parametrize(("count", "others"), [(1, 12), (2, 12), (3, 2), (3, 40), (5, 120)])
+@pytest.mark.parametrize(
+    ("count", "others"),
+    [(1, 12), (2, 12), (3, 2), pytest.param(3, 40, marks=SLOW), pytest.param(5, 120, marks=SLOW)],
+)
 def test_any_part_of_the_fleet_can_fail_at_once(count: int, others: int, part: float) -> None:
     world = mixed_cluster(count, others)
     before = version(world)
@@ -73,6 +77,7 @@ def test_any_part_of_the_fleet_can_fail_at_once(count: int, others: int, part: f
     assert version(world) - before <= 4
 
 
+@pytest.mark.slow
 def test_a_new_fleet_joins_after_the_whole_old_one_has_failed() -> None:
     world = mixed_cluster(3, 40)
     world.crash(at(*range(3, 43)), silent=True)
@@ -81,6 +86,7 @@ def test_a_new_fleet_joins_after_the_whole_old_one_has_failed() -> None:
     assert view(world).size == 43
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
 def test_one_bad_link_to_a_voter_removes_nobody(count: int) -> None:
     world = mixed_cluster(count, 12)
@@ -90,6 +96,7 @@ def test_one_bad_link_to_a_voter_removes_nobody(count: int) -> None:
     expect_no_change(world, 60.0, before)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5])
 def test_a_voter_that_receives_nothing_has_only_itself_removed(count: int) -> None:
     world = mixed_cluster(count, 12)
@@ -100,8 +107,8 @@ def test_a_voter_that_receives_nothing_has_only_itself_removed(count: int) -> No
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("count", [1, 2, 3, 5])
-@pytest.mark.parametrize("links", [1, 2, 3])
+@pytest.mark.parametrize("count", [1, 2, 3, pytest.param(5, marks=SLOW)])
+@pytest.mark.parametrize("links", [1, pytest.param(2, marks=SLOW), pytest.param(3, marks=SLOW)])
 def test_a_voter_with_bad_links_removes_nobody(count: int, links: int) -> None:
     world = mixed_cluster(count, 4)
     Stability(world, at(0))
@@ -117,6 +124,7 @@ def test_a_voter_that_fails_is_removed_and_its_vote_is_not_replaced() -> None:
     assert voters(world) == set(map(str, at(0, 2, 3, 4)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("apart", [2.0, 15.0])
 def test_voters_that_lose_the_fleet_one_after_the_other_do_not_remove_it(apart: float) -> None:
     world = mixed_cluster(3, 12)
@@ -230,6 +238,7 @@ def test_a_leave_gets_through_when_the_first_message_about_it_is_lost() -> None:
 # -- decisions
 
 
+@pytest.mark.slow
 def test_a_decision_reaches_each_member_without_a_vote_once_and_one_that_leaves_twice() -> None:
     world = mixed_cluster(5, 59)
     sent: list[object] = []
@@ -256,6 +265,7 @@ def test_a_member_learns_of_a_decision_by_probes_when_its_notification_is_lost()
 # -- the quorum
 
 
+@pytest.mark.slow
 def test_members_without_a_vote_learn_that_the_voters_have_lost_their_quorum_and_have_it_again() -> None:
     world = mixed_cluster(3, 8)
     world.isolate(at(1, 2))
@@ -311,7 +321,7 @@ def test_a_cluster_whose_voters_answer_is_not_replaced_though_its_fleet_is_gone(
     assert view(world).cluster_id == before
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", slow_except(range(3), 2))
 def test_clusters_with_members_without_a_vote_merge(seed: int) -> None:
     world = World(seed)
     seeds = at(0, 1)

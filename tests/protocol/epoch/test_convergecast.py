@@ -22,6 +22,7 @@ from rapid.simulation.scenarios import sample_running, stable_cluster
 from tests.detection.monitor_harness import queue_up
 from tests.protocol.builders import configuration, new_context
 from tests.simulation.scenarios import version
+from tests.support.markers import SLOW
 
 VIEW = Configuration.of(
     ClusterId(bytes(16)),
@@ -38,7 +39,7 @@ def parent_of(view, endpoint):
     return find_parent(view, view.voters[0], view.subjects(endpoint))
 
 
-@pytest.mark.parametrize("size", [22, 100, 1000])
+@pytest.mark.parametrize("size", [22, 100, pytest.param(1000, marks=SLOW)])
 def test_the_parents_form_a_shallow_tree_with_few_children_each(size):
     view = configuration(size)
     parents = {endpoint: parent_of(view, endpoint) for endpoint in view.voters[1:]}
@@ -77,7 +78,7 @@ def messages_of_a_crash(size, failed):
     return world, sent
 
 
-@pytest.mark.parametrize("size", [50, 200])
+@pytest.mark.parametrize("size", [50, pytest.param(200, marks=SLOW)])
 def test_a_crash_of_a_tenth_costs_each_member_a_dozen_messages(size):
     world, sent = messages_of_a_crash(size, lambda world: sample_running(world, size // 10))
     assert sent.total() < 12 * len(sent)
@@ -85,7 +86,7 @@ def test_a_crash_of_a_tenth_costs_each_member_a_dozen_messages(size):
     assert world.stats()["gossip_floods"] == 0
 
 
-@pytest.mark.parametrize("observers", [0, 4])
+@pytest.mark.parametrize("observers", [0, pytest.param(4, marks=SLOW)])
 def test_the_tree_goes_around_a_crashed_root_and_crashed_parents(observers):
     def failed(world):
         root = world.newest.voters[0]

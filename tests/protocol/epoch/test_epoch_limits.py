@@ -61,6 +61,7 @@ def test_members_that_keep_only_the_highest_ranks_have_equal_gossip(monkeypatch:
     assert len({epoch_of(node).gossip.digest for node in nodes}) == 1
 
 
+@pytest.mark.slow
 def test_an_endless_series_of_rounds_takes_bounded_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     """A quorum is gone for long: those who are left open one round after the other."""
     monkeypatch.setattr(agreement, "RANKS", 2)

@@ -13,6 +13,7 @@ from rapid.protocol.epoch.own_reports import OwnReports
 from rapid.protocol.epoch.reinforcement import Reinforcement
 from rapid.protocol.outputs import Installed
 from rapid.simulation import World
+from tests.support.markers import SLOW
 
 
 def cluster(size, voters, level=None):
@@ -96,13 +97,13 @@ def time_removal(fault, size, voters, *, busy):
     ("fault", "size", "voters"),
     [
         (crash, 16, 3),
-        (silence, 16, 3),
+        pytest.param(silence, 16, 3, marks=SLOW),
         (leave, 16, 3),
-        (mass_failure, 24, 3),
-        (cut_off_from_some_observers, 12, 3),
-        (cut_off_from_some_observers, 12, 12),
-        (crash, 24, 24),
-        (silence, 24, 24),
+        pytest.param(mass_failure, 24, 3, marks=SLOW),
+        pytest.param(cut_off_from_some_observers, 12, 3, marks=SLOW),
+        pytest.param(cut_off_from_some_observers, 12, 12, marks=SLOW),
+        pytest.param(crash, 24, 24, marks=SLOW),
+        pytest.param(silence, 24, 24, marks=SLOW),
     ],
 )
 def test_a_stream_of_updates_delays_no_removal(fault, size, voters) -> None:
@@ -111,11 +112,13 @@ def test_a_stream_of_updates_delays_no_removal(fault, size, voters) -> None:
     assert time_removal(fault, size, voters, busy=True) < quiet + 0.7
 
 
+@pytest.mark.slow
 def test_the_check_finds_views_that_discard_reports(monkeypatch) -> None:
     monkeypatch.setattr(Epoch, "inherit", lambda *arguments: None)
     assert time_removal(mass_failure, 24, 3, busy=True) > 20.0
 
 
+@pytest.mark.slow
 def test_the_check_finds_views_that_restart_the_reinforcement(monkeypatch) -> None:
     monkeypatch.setattr(Reinforcement, "inherit", lambda *arguments: None)
     assert time_removal(cut_off_from_some_observers, 12, 3, busy=True) > 20.0
@@ -130,11 +133,12 @@ def time_join(voters):
     return time_until(world, lambda: joiner in world.view_of(members[0]), 5.0)
 
 
-@pytest.mark.parametrize("voters", [3, 16])
+@pytest.mark.parametrize("voters", [3, pytest.param(16, marks=SLOW)])
 def test_a_stream_of_updates_keeps_no_joiner_out(voters) -> None:
     assert time_join(voters) < 1.0
 
 
+@pytest.mark.slow
 def test_the_check_finds_joiners_that_always_lose_to_an_update(monkeypatch) -> None:
     monkeypatch.setattr(OwnReports, "is_repeated", lambda *arguments: False)
     assert time_join(3) > 1.0

@@ -38,6 +38,7 @@ def test_busy_members_of_a_large_cluster_do_not_probe_all_others_when_a_failure_
     assert max(at_once.values()) <= 2 * settings.k
 
 
+@pytest.mark.slow
 def test_a_few_lossy_members_do_not_make_the_voters_probe_the_whole_cluster() -> None:
     world = World(1, rejoin=False)
     voter, *_ = world.add_members(3)

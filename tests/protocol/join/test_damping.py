@@ -14,6 +14,7 @@ from rapid.protocol.outputs import JoinFailed
 from rapid.simulation import ANY, Flap, Link, Uniform, World
 from rapid.simulation.random_worlds.lasting_fault import LASTING_FAULT, LastingFault
 from rapid.simulation.scenarios import stable_cluster
+from tests.support.markers import SLOW
 
 BAD = Endpoint.parse("m2:7400")
 PROMPT = 4.0
@@ -342,7 +343,7 @@ def test_a_seed_on_probation_sends_joiners_to_the_present_members():
     world.expect_agreement(30)
 
 
-@pytest.mark.parametrize("latency", [0.6, 1.0])
+@pytest.mark.parametrize("latency", [0.6, pytest.param(1.0, marks=SLOW)])
 def test_slow_links_end_a_probation_only_if_the_members_survive_on_them(latency):
     slow = Link(latency=Uniform(latency, 1.1 * latency))
     world = on_probation(5)

@@ -15,6 +15,7 @@ from rapid.settings import Settings
 from rapid.simulation import World
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
+from tests.support.markers import SLOW
 
 BLIND = Settings.lan(probe_interval=3600.0, probe_timeout=0.6, probe_retry=3000.0)
 """Nobody finds out by itself that a member is gone."""
@@ -42,7 +43,9 @@ def gone(world: World, late: list[Endpoint]) -> bool:
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("joiners", [1, 5, 30])
-@pytest.mark.parametrize("size", [1, 2, 5, 12, pytest.param(40, marks=pytest.mark.verify)])
+@pytest.mark.parametrize(
+    "size", [1, 2, pytest.param(5, marks=SLOW), 12, pytest.param(40, marks=pytest.mark.verify)]
+)
 def test_a_joiner_that_gives_up_at_any_moment_leaves_no_dead_member(size: int, joiners: int) -> None:
     late_for = 0
     for step in range(12):
@@ -82,7 +85,7 @@ class Unheard(ScriptedNetwork):
         return any(at(99) in view(node) for node in self.members)
 
 
-@pytest.mark.parametrize("size", [1, 2, 3, 8, 20, 40])
+@pytest.mark.parametrize("size", [1, 2, 3, 8, 20, pytest.param(40, marks=SLOW)])
 def test_a_joiner_that_learns_late_of_its_admission_leaves_at_once(size: int) -> None:
     stage = Unheard(size)
     stage.deaf = False

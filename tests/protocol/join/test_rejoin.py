@@ -28,6 +28,7 @@ from rapid.simulation.scenarios import stable_cluster
 from rapid.views.view import Change, RejoinFailed
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
+from tests.support.markers import SLOW
 
 LAN = Settings.lan()
 BAD = "m2:7400"
@@ -76,6 +77,7 @@ def test_an_evicted_process_is_notified_and_rejoins_under_a_new_id() -> None:
     assert world.processes_of(BAD) == [life], "the process itself went on"
 
 
+@pytest.mark.slow
 def test_an_evicted_process_stays_out_while_it_loses_most_messages() -> None:
     back = 0
     for seed in range(1, 5):
@@ -128,6 +130,7 @@ def test_the_pause_before_a_rejoin_grows_with_short_memberships() -> None:
     assert 10 * took[0] < last < 120.0
 
 
+@pytest.mark.slow
 def test_the_pause_before_a_rejoin_is_short_again_after_a_long_membership() -> None:
     world = stable_cluster(4, 1)
     for _ in range(4):
@@ -242,6 +245,7 @@ def test_an_evicted_process_ends_after_its_rejoin_timeout() -> None:
         assert life.node.deadline() is None
 
 
+@pytest.mark.slow
 def test_without_a_rejoin_timeout_an_evicted_process_keeps_trying() -> None:
     world, processes = stranded()
     world.run(4 * 3600.0)
@@ -269,7 +273,7 @@ def test_an_evicted_process_resolves_its_seeds_again(after: float) -> None:
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("count", [1, 2, pytest.param(3, marks=SLOW)])
 @pytest.mark.parametrize("after", [0.5, 60.0])
 def test_an_operator_can_force_a_cluster_of_one_that_the_others_join(count: int, after: float) -> None:
     world, processes = stranded(count)

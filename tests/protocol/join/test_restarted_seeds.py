@@ -10,6 +10,7 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import JoinReply, JoinStatus
 from rapid.simulation import World
 from rapid.simulation.engine.process import Process
+from tests.support.markers import SLOW
 
 
 def end_in_order(world: World, members: list[str]) -> None:
@@ -38,7 +39,10 @@ def size_of(world: World, member: str) -> int:
 
 @pytest.mark.parametrize("pause", [0.5, 100.0], ids=["soon", "later"])
 @pytest.mark.parametrize("end", [end_in_order, crash])
-@pytest.mark.parametrize(("size", "seeds"), [(3, 1), (5, 1), (5, 2), (12, 3), (30, 1)])
+@pytest.mark.parametrize(
+    ("size", "seeds"),
+    [(3, 1), (5, 1), (5, 2), pytest.param(12, 3, marks=SLOW), pytest.param(30, 1, marks=SLOW)],
+)
 def test_all_seeds_restart_at_once(
     size: int, seeds: int, end: Callable[[World, list[str]], None], pause: float
 ) -> None:

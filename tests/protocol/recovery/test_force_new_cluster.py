@@ -24,6 +24,7 @@ from rapid.simulation.scenarios import stable_cluster
 from tests.protocol.fakes import named
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
+from tests.support.markers import SLOW, slow_except
 
 SETTLED = 3.0
 """Seconds in which the members had time to answer and to follow."""
@@ -372,7 +373,7 @@ def forced(size: int, seed: int, *, condition: Link | None = None, operators: in
 @pytest.mark.each_value
 @pytest.mark.parametrize("loss", [0.1, 0.3])
 @pytest.mark.parametrize("size", [4, 10, 20])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", slow_except(range(3), 0))
 def test_no_live_member_is_left_out_under_loss(size: int, loss: float, seed: int) -> None:
     world = forced(size, seed, condition=Link(loss=loss))
     world.run(SETTLED)
@@ -394,7 +395,7 @@ def test_no_live_member_is_left_out_with_high_latency(size: int, seed: int) -> N
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("loss", [0.0, 0.2])
+@pytest.mark.parametrize("loss", [0.0, pytest.param(0.2, marks=SLOW)])
 @pytest.mark.parametrize("seed", range(4))
 def test_many_operators_that_force_at_once_get_one_cluster(seed: int, loss: float) -> None:
     world = forced(10, seed, condition=Link(loss=loss), operators=5)
@@ -404,8 +405,8 @@ def test_many_operators_that_force_at_once_get_one_cluster(seed: int, loss: floa
 
 
 @pytest.mark.each_value
-@pytest.mark.parametrize("both", [False, True])
-@pytest.mark.parametrize("size", [2, 4, 10, 20])
+@pytest.mark.parametrize("both", [False, pytest.param(True, marks=SLOW)])
+@pytest.mark.parametrize("size", [2, 4, pytest.param(10, marks=SLOW), 20])
 def test_two_halves_of_which_one_or_both_were_forced_become_one(size: int, both: bool) -> None:
     world = stable_cluster(size, 1)
     hosts = [host.endpoint for host in world.hosts]
@@ -425,6 +426,7 @@ def test_two_halves_of_which_one_or_both_were_forced_become_one(size: int, both:
     assert world.live[0].node.replaced(world.processes_of(hosts[0])[0].views[0].configuration.cluster_id)
 
 
+@pytest.mark.slow
 def test_the_other_half_can_force_as_well_once_the_links_are_healed() -> None:
     """Those that answer it are in another cluster by then, and count for nothing."""
     world = stable_cluster(10, 1)
@@ -482,7 +484,7 @@ def test_a_process_of_another_cluster_at_the_address_of_a_former_member_is_not_d
     assert 0 < told <= 3 * INTRODUCTIONS, "by each of the three"
 
 
-@pytest.mark.parametrize("crashes", [True, False])
+@pytest.mark.parametrize("crashes", [pytest.param(True, marks=SLOW), False])
 def test_a_member_recovers_when_no_listed_member_can_follow_into_its_forced_cluster(crashes: bool) -> None:
     """It answered before it was told, and then it has crashed, or the majority has evicted it."""
     stage = ScriptedNetwork()

@@ -33,6 +33,7 @@ from rapid.simulation import ANY, Link, Process, World
 from tests.protocol.harness import agree, view
 from tests.protocol.scripted_network import ScriptedNetwork
 from tests.simulation.world_mutants import forced_members_never_return, replaced_cluster_is_left_at_once
+from tests.support.markers import SLOW, slow_except, slow_for
 
 
 class Forced:
@@ -106,7 +107,7 @@ MOMENTS = [0.0, 0.05, 0.2, 0.5, 1.0, 3.0]
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("moment", MOMENTS)
-@pytest.mark.parametrize(("minority", "majority"), SIZES)
+@pytest.mark.parametrize(("minority", "majority"), slow_for(SIZES, (4, 5), (5, 7)))
 def test_the_majority_works_when_the_forced_cluster_dies_just_after_they_met(
     minority: int, majority: int, moment: float
 ) -> None:
@@ -121,7 +122,7 @@ def test_the_majority_works_when_the_forced_cluster_dies_just_after_they_met(
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("moment", MOMENTS)
-@pytest.mark.parametrize(("minority", "majority"), SIZES)
+@pytest.mark.parametrize(("minority", "majority"), slow_for(SIZES, (4, 5), (5, 7)))
 def test_the_majority_works_when_it_is_cut_off_again_just_after_they_met(
     minority: int, majority: int, moment: float
 ) -> None:
@@ -135,7 +136,7 @@ def test_the_majority_works_when_it_is_cut_off_again_just_after_they_met(
     forced.world.expect_agreement(200.0)
 
 
-@pytest.mark.parametrize(("minority", "majority"), SIZES)
+@pytest.mark.parametrize(("minority", "majority"), slow_for(SIZES, (4, 5), (5, 7)))
 def test_every_member_is_in_one_cluster_or_the_other_at_any_time(minority: int, majority: int) -> None:
     forced = Forced(minority, majority)
     forced.world.heal()
@@ -177,6 +178,7 @@ def lets_nobody_in(stage: ScriptedNetwork, near: list[Node], how: str) -> None:
     stage.script = script
 
 
+@pytest.mark.slow
 @pytest.mark.each_value
 @pytest.mark.parametrize("how", ["refuses", "answers nothing", "cannot reach them"])
 @pytest.mark.parametrize(("minority", "majority"), [(1, 2), (2, 3), (4, 5)])
@@ -365,7 +367,7 @@ def test_a_member_that_leaves_while_it_changes_clusters_leaves_the_new_one() -> 
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.parametrize("size", [4, 6, 10])
+@pytest.mark.parametrize("size", [4, 6, pytest.param(10, marks=SLOW)])
 def test_two_halves_become_one_cluster_whichever_was_forced(size: int, seed: int) -> None:
     """The other half has no quorum either, so it is not long in two minds."""
     world = World(seed)
@@ -385,7 +387,7 @@ def test_two_halves_become_one_cluster_whichever_was_forced(size: int, seed: int
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("loss", [0.1, 0.3])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", slow_except(range(3), 0))
 def test_the_majority_moves_under_loss(seed: int, loss: float) -> None:
     forced = Forced(3, 6, seed)
     forced.world.heal()
@@ -429,7 +431,11 @@ def never_back(plant: pytest.MonkeyPatch) -> None:
         (kept_to_itself, test_the_whole_majority_tries_to_join_as_soon_as_one_member_is_notified),
         (goes_without_leave, test_the_old_cluster_agrees_on_each_departure_and_keeps_its_quorum),
         (never_reminds, test_the_old_cluster_keeps_its_quorum_although_the_last_vote_of_a_departure_is_lost),
-        (never_back, test_members_of_a_forced_cluster_without_a_quorum_return_to_the_replaced_one),
+        pytest.param(
+            never_back,
+            test_members_of_a_forced_cluster_without_a_quorum_return_to_the_replaced_one,
+            marks=SLOW,
+        ),
     ],
 )
 def test_the_tests_above_find_planted_bugs(

@@ -30,6 +30,7 @@ from tests.protocol.builders import new_node
 from tests.protocol.harness import at, view
 from tests.protocol.scripted_network import ScriptedNetwork
 from tests.simulation.world_mutants import merge_leaves_before_admission
+from tests.support.markers import SLOW, slow_except
 
 LAN = Settings.lan()
 K = Settings.lan(k=8, h=7)
@@ -102,7 +103,10 @@ def in_a_cluster_all_the_time(two: Two, addresses: Sequence[str]) -> bool:
     return all(two.process(address).node.epoch is not None for address in addresses)
 
 
-@pytest.mark.parametrize(("near", "far"), [(1, 2), (3, 5), (4, 7), (6, 6)])
+@pytest.mark.parametrize(
+    ("near", "far"),
+    [(1, 2), pytest.param(3, 5, marks=SLOW), pytest.param(4, 7, marks=SLOW), pytest.param(6, 6, marks=SLOW)],
+)
 def test_a_merging_member_is_in_one_cluster_or_the_other_at_any_time(near: int, far: int) -> None:
     two = Two(near, far)
     everybody = two.near + two.far
@@ -127,13 +131,14 @@ def stays_whole(left: int, far: int, *, warned: float) -> None:
 
 @pytest.mark.each_value
 @pytest.mark.parametrize(("left", "far"), [(1, 4), (2, 5), (3, 7), (4, 9)])
-@pytest.mark.parametrize("warned", [0.0, 5.0, 40.0])
+@pytest.mark.parametrize("warned", [pytest.param(0.0, marks=SLOW), 5.0, pytest.param(40.0, marks=SLOW)])
 def test_a_healthy_cluster_does_not_merge_into_one_without_a_quorum(
     left: int, far: int, warned: float
 ) -> None:
     stays_whole(left, far, warned=warned)
 
 
+@pytest.mark.slow
 @pytest.mark.each_value
 @pytest.mark.parametrize("settings", [K, Settings.lan(h=8), Settings.lan(l=2)], ids=["k", "h", "l"])
 @pytest.mark.parametrize(("near", "far"), [(3, 5), (5, 3)])
@@ -154,6 +159,7 @@ def test_no_member_merges_into_a_cluster_with_other_watermarks(
     ]
 
 
+@pytest.mark.slow
 def test_failed_attempts_to_merge_become_rare() -> None:
     two = Two(1, 4, far_settings=K)
     two.meet()
@@ -164,6 +170,7 @@ def test_failed_attempts_to_merge_become_rare() -> None:
     assert two.tries(two.near) - first <= first / 2
 
 
+@pytest.mark.slow
 def test_a_failed_attempt_to_merge_leaves_the_member_in_its_cluster() -> None:
     """The other cluster has lost its quorum without knowing, so nobody can be let in."""
     two = Two(3, 8, far_merges=False)
@@ -188,7 +195,7 @@ def test_a_merging_member_still_votes_and_detects_failures_in_its_own_cluster() 
     assert two.moves(two.near[:3]) == 0
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", slow_except(range(3), 1))
 def test_the_number_of_live_members_decides_which_cluster_yields(seed: int) -> None:
     """Ten of whom five have crashed are five, fewer than six, though their view will not change any more."""
     two = Two(6, 10, seed)
@@ -258,7 +265,10 @@ def quiet_after(two: Two, seconds: float) -> None:
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize(("near", "far"), [(1, 1), (2, 2), (5, 5), (2, 3)])
+@pytest.mark.parametrize(
+    ("near", "far"),
+    [(1, 1), pytest.param(2, 2, marks=SLOW), pytest.param(5, 5, marks=SLOW), pytest.param(2, 3, marks=SLOW)],
+)
 def test_each_member_of_the_smaller_cluster_merges_once(near: int, far: int, seed: int) -> None:
     two = Two(near, far, seed)
     two.meet()
@@ -268,6 +278,7 @@ def test_each_member_of_the_smaller_cluster_merges_once(near: int, far: int, see
     assert two.world.agreed()
 
 
+@pytest.mark.slow
 def test_clusters_that_are_partitioned_while_merging_become_one_in_the_end() -> None:
     for seed in range(4):
         two = Two(4, 5, seed)
@@ -374,7 +385,7 @@ def test_a_lost_quorum_is_reported_as_restored_in_the_other_cluster() -> None:
 # -- clusters that were forced
 
 
-@pytest.mark.parametrize("left", [2, 3])
+@pytest.mark.parametrize("left", [2, pytest.param(3, marks=SLOW)])
 def test_no_member_of_a_forced_cluster_returns_to_a_stale_survivor(left: int) -> None:
     """It still holds the larger view of the cluster that was forced into another."""
     world = World(3)
@@ -465,9 +476,13 @@ def replaced_forgotten(plant: pytest.MonkeyPatch) -> None:
     ("bug", "check"),
     [
         (merge_leaves_before_admission, test_a_failed_attempt_to_merge_leaves_the_member_in_its_cluster),
-        (merge_leaves_before_admission, lambda: stays_whole(2, 5, warned=0.0)),
-        (quorum_ignored, lambda: stays_whole(4, 9, warned=40.0)),
-        (by_the_size_of_the_view, lambda: test_the_number_of_live_members_decides_which_cluster_yields(0)),
+        pytest.param(merge_leaves_before_admission, lambda: stays_whole(2, 5, warned=0.0), marks=SLOW),
+        pytest.param(quorum_ignored, lambda: stays_whole(4, 9, warned=40.0), marks=SLOW),
+        pytest.param(
+            by_the_size_of_the_view,
+            lambda: test_the_number_of_live_members_decides_which_cluster_yields(0),
+            marks=SLOW,
+        ),
         (replaced_forgotten, test_a_joiner_learns_which_clusters_its_own_has_replaced),
     ],
 )

@@ -8,6 +8,7 @@ import pytest
 from rapid.protocol.outputs import Evicted, Installed, QuorumLost, QuorumRestored
 from rapid.simulation import World
 from rapid.simulation.random_worlds.exclusive_work import NAMES, ExclusiveWork, owner_of
+from tests.support.markers import SLOW
 
 SEEDS = pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.verify)])
 
@@ -233,7 +234,7 @@ def test_an_update_survives_a_restart_with_the_same_arguments():
 
 
 @SEEDS
-@pytest.mark.parametrize("voters", [3, 5])
+@pytest.mark.parametrize("voters", [3, pytest.param(5, marks=SLOW)])
 def test_a_worker_that_is_cut_off_from_the_voters_alone_leaves_no_item_idle(seed, voters):
     service = Service(seed, voters, seeds=voters)
     world = service.world

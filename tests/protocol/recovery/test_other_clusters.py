@@ -80,6 +80,7 @@ def test_all_members_of_the_smaller_cluster_join_the_larger() -> None:
     world.expect_agreement(120.0)
 
 
+@pytest.mark.slow
 def test_without_merge_clusters_that_have_settled_report_each_other_once() -> None:
     world = World(1)
     near, far = [f"a{number}:7400" for number in range(2)], [f"b{number}:7400" for number in range(3)]

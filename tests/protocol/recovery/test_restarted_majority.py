@@ -15,6 +15,7 @@ from rapid.simulation import World
 from rapid.simulation.random_worlds.exclusive_work import NAMES, ExclusiveWork
 from rapid.simulation.scenarios import stable_cluster
 from tests.protocol.harness import Net, agree, at
+from tests.support.markers import SLOW
 
 LAN = Settings.lan()
 OTHER = NodeId(b"other process   ")
@@ -45,7 +46,9 @@ def test_forged_answers_end_no_cluster() -> None:
 
 @pytest.mark.parametrize("silent", [False, True])
 @pytest.mark.parametrize("seeds_restart", [False, True])
-@pytest.mark.parametrize(("size", "restarted"), [(2, 1), (3, 2), (4, 2), (5, 3), (9, 8), (40, 20)])
+@pytest.mark.parametrize(
+    ("size", "restarted"), [(2, 1), (3, 2), (4, 2), (5, 3), (9, 8), pytest.param(40, 20, marks=SLOW)]
+)
 def test_a_majority_restarts(size: int, restarted: int, seeds_restart: bool, silent: bool) -> None:
     world = stable_cluster(size, 1)
     old = world.view_of("m0:7400")

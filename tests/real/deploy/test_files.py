@@ -26,6 +26,7 @@ from rapid._tools.bench.checkout import ROOT
 from rapid.cli.agent import configure, given
 from rapid.testing import virtual
 from tests.repo.docs.blocks import python
+from tests.support.markers import SLOW
 from tests.support.processes import run_command
 from tests.support.waiting import until
 
@@ -82,7 +83,7 @@ def test_the_manifest_matches_the_schemas(manifest: list[Resource], release: str
         (["replicas"], "three"),
         (["replicaz"], 3),
         (["template", "spec", "containers", 0, "readinessProbe", "httpGet"], {"path": "/ready"}),
-        (["template", "spec", "containers", 0, "ports", 0, "containerPort"], "rapid"),
+        pytest.param(["template", "spec", "containers", 0, "ports", 0, "containerPort"], "rapid", marks=SLOW),
         (["podManagementPolicy"], None),
     ],
 )

@@ -339,6 +339,7 @@ SERVERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "Ctrl-C"])
 @pytest.mark.parametrize("server", SERVERS)
 async def test_a_server_stops_under_traffic_and_its_members_leave(server, ending, tmp_path):

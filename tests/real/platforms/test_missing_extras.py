@@ -11,6 +11,7 @@ import pytest
 from rapid import MissingExtraError, RapidError
 from rapid._deprecated import names
 from tests.real.platforms.processes import environment, run
+from tests.support.markers import slow_except
 from tests.support.processes import ROOT
 
 PROGRAM_ENDS = "import sys; from rapid.cli import main; sys.exit(main({!r}))"
@@ -53,7 +54,10 @@ CASES = [
 """The extra, a package that it brings, and arguments of Python that need it."""
 
 
-@pytest.mark.parametrize(("extra", "package", "arguments"), CASES)
+@pytest.mark.parametrize(
+    ("extra", "package", "arguments"),
+    slow_except(CASES, ("declarative", "sqlglot", ("-c", "from rapid.declarative import Model"))),
+)
 def test_an_error_about_a_missing_extra_has_the_command_that_installs_it(
     extra: str, package: str, arguments: tuple[str, ...], tmp_path: Path
 ) -> None:
@@ -78,6 +82,7 @@ def test_a_cluster_needs_no_extra(tmp_path: Path) -> None:
     assert done.stdout.splitlines()[1:] == ["left", "left"]
 
 
+@pytest.mark.slow
 def test_a_demo_without_rich_prints_lines(tmp_path: Path) -> None:
     env = environment(tmp_path / "site", "block('rich')")
     done = run("-m", "rapid", "demo", "--nodes", "2", "--kill", "0", env=env, directory=tmp_path)

@@ -30,12 +30,14 @@ def printed(program: str, *arguments: str, **environment: str) -> list[str]:
     return done.stdout.splitlines()
 
 
+@pytest.mark.slow
 def test_members_with_pure_python_form_a_cluster_and_warn_once() -> None:
     lines = printed(LOGGED, **PURE)
     assert [line.startswith(EVENT) for line in lines].count(True) == 1
     assert lines.count("left") == 2
 
 
+@pytest.mark.slow
 def test_members_with_compiled_code_do_not_warn() -> None:
     lines = printed(LOGGED)
     assert not [line for line in lines if EVENT in line]
@@ -64,6 +66,7 @@ else:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", [("pure", "compiled"), ("compiled", "pure")])
 def test_pure_python_and_compiled_code_read_each_others_messages(kinds: tuple[str, str]) -> None:
     environments = [PURE if kind == "pure" else {} for kind in kinds]
@@ -104,6 +107,7 @@ def test_pure_python_rejects_the_same_malformed_messages_as_compiled_code() -> N
     assert len(rejected) == 16
 
 
+@pytest.mark.slow
 def test_members_of_both_kinds_form_one_cluster(tmp_path: Path) -> None:
     env = {**os.environ, "PYTHONPATH": str(ROOT)}
     with (

@@ -49,6 +49,7 @@ def test_the_status_of_a_closed_port_blames_no_host():
     assert report["findings"][0]["remedy"].startswith("No process listens there")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_one_silent", [False, pytest.param(True, marks=pytest.mark.linux)])
 def test_a_first_seed_warns_only_of_seeds_that_never_refuse(is_one_silent):
     program = """
@@ -65,6 +66,7 @@ asyncio.run(main())
     assert [("17402" in line, "17403" in line) for line in warnings] == [(True, False)] * is_one_silent
 
 
+@pytest.mark.slow
 def test_half_of_the_seeds_found_a_cluster_if_the_others_refuse():
     program = """
 async def join(address):

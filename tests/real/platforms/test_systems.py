@@ -41,6 +41,7 @@ def env(system: str, tmp_path: Path) -> dict[str, str]:
     return environment(tmp_path / "site", f"pretend({system!r})")
 
 
+@pytest.mark.slow
 def test_the_simulated_system_lacks_what_it_should(system: str, env: dict[str, str], tmp_path: Path) -> None:
     for statement in MISSING[system]:
         done = run("-c", statement, env=env, directory=tmp_path)
@@ -56,12 +57,14 @@ def test_the_simulated_windows_loop_accepts_no_signal_handlers(tmp_path: Path) -
     assert "NotImplementedError" in run("-c", program, env=env, directory=tmp_path).stderr
 
 
+@pytest.mark.slow
 def test_every_module_can_be_imported(env: dict[str, str], tmp_path: Path) -> None:
     done = run("-m", "tests.real.platforms.all_modules", env=env, directory=tmp_path)
     assert done.returncode == 0, done.stderr
     assert int(done.stdout) > 100
 
 
+@pytest.mark.slow
 def test_two_members_form_a_cluster_and_leave(env: dict[str, str], tmp_path: Path) -> None:
     done = run("-m", "tests.real.platforms.two_members", env=env, directory=tmp_path)
     assert (done.returncode, done.stderr) == (0, "")
@@ -70,6 +73,7 @@ def test_two_members_form_a_cluster_and_leave(env: dict[str, str], tmp_path: Pat
     assert rest == ["left", "left"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_an_agent_leaves_at_a_signal(number: signal.Signals, env: dict[str, str], tmp_path: Path) -> None:
     with agent(env, tmp_path) as process:
@@ -79,6 +83,7 @@ def test_an_agent_leaves_at_a_signal(number: signal.Signals, env: dict[str, str]
     assert "leaving" in [json.loads(line)["event"] for line in out.splitlines()]
 
 
+@pytest.mark.slow
 def test_an_agent_ends_at_once_at_a_second_signal(env: dict[str, str], tmp_path: Path) -> None:
     with agent(env, tmp_path) as process:
         process.send_signal(signal.SIGTERM)
@@ -87,6 +92,7 @@ def test_an_agent_ends_at_once_at_a_second_signal(env: dict[str, str], tmp_path:
     assert (process.returncode, err) == (0, "")
 
 
+@pytest.mark.slow
 def test_an_agent_runs_where_scheduling_cannot_be_set(tmp_path: Path) -> None:
     # as musl has it
     refused = "def refuse(*_): raise OSError(38, 'Function not implemented')"
@@ -104,6 +110,7 @@ def test_an_agent_ends_with_the_process_behind_it(env: dict[str, str], tmp_path:
         assert process.wait(timeout=30) == 1
 
 
+@pytest.mark.slow
 def test_an_agent_answers_operators(env: dict[str, str], tmp_path: Path) -> None:
     with agent(env, tmp_path, "--admin", "0") as process:
         process.send_signal(signal.SIGTERM)
@@ -111,6 +118,7 @@ def test_an_agent_answers_operators(env: dict[str, str], tmp_path: Path) -> None
     assert (process.returncode, err) == (0, "")
 
 
+@pytest.mark.slow
 def test_many_agents_agree_and_end(env: dict[str, str], tmp_path: Path) -> None:
     done = run("-m", "rapid", "demo", "--nodes", "3", "--kill", "1", "--json", env=env, directory=tmp_path)
     assert done.returncode == 0, done.stderr

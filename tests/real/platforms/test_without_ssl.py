@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.real.platforms.processes import environment, run
+from tests.support.markers import SLOW
 
 BUILD = "this Python was built without the module ssl: build it again with the development files of OpenSSL"
 TLS = """
@@ -29,13 +30,14 @@ def test_the_interpreter_has_no_ssl_module(env: dict[str, str], tmp_path: Path) 
     assert re.match(r"ModuleNotFoundError: .*'ssl'", error)
 
 
+@pytest.mark.slow
 def test_two_members_form_a_cluster_and_leave(env: dict[str, str], tmp_path: Path) -> None:
     done = run("-m", "tests.real.platforms.two_members", env=env, directory=tmp_path)
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.splitlines()[1:] == ["left", "left"]
 
 
-@pytest.mark.parametrize("file", ["is not there.pem", "is there.pem"])
+@pytest.mark.parametrize("file", [pytest.param("is not there.pem", marks=SLOW), "is there.pem"])
 def test_tls_names_the_remedy(file: str, env: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "is there.pem").touch()
     done = run("-c", TLS.format(file), env=env, directory=tmp_path)
@@ -61,6 +63,7 @@ def test_a_module_that_needs_it_through_another_names_the_remedy(env: dict[str, 
     assert BUILD in done.stderr
 
 
+@pytest.mark.slow
 def test_processes_form_a_cluster(env: dict[str, str], tmp_path: Path) -> None:
     done = run("-m", "rapid", "demo", "--nodes", "2", "--kill", "0", "--json", env=env, directory=tmp_path)
     assert done.returncode == 0, done.stderr

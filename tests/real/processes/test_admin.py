@@ -43,6 +43,7 @@ async def get(remote: Remote, path: str, **query: str) -> dict[str, Any]:
     return await asyncio.to_thread(remote.get, path, **query)
 
 
+@pytest.mark.slow
 async def test_an_agent_shows_why_a_killed_member_was_removed(fleet: Fleet) -> None:
     agent, remote = await started(fleet)
     await until(fleet, lambda: agent.view)
@@ -98,6 +99,7 @@ async def test_an_agent_leaves_on_request(fleet: Fleet) -> None:
     assert other.views[-1]["left"] == [str(agent)]
 
 
+@pytest.mark.slow
 async def test_an_agent_forces_a_new_cluster_when_the_majority_is_gone(fleet: Fleet) -> None:
     agent, remote = await started(fleet)
     await until(fleet, lambda: agent.view)
@@ -150,6 +152,7 @@ async def test_an_admin_port_in_use_ends_with_one_line(fleet: Fleet) -> None:
     assert agent.status is None
 
 
+@pytest.mark.verify
 async def test_the_page_shows_the_events_of_real_agents(fleet: Fleet) -> None:
     playwright = pytest.importorskip(
         "playwright.async_api", reason="the package playwright, which drives the browser, is not installed"
@@ -206,6 +209,7 @@ def in_namespaces(*command: str) -> list[str]:
     return [*prefix, *command]
 
 
+@pytest.mark.slow
 def test_a_hook_in_the_container_reaches_the_agent_and_is_not_killed() -> None:
     """The agent listens on [::] and has PID 1; the hook dials 127.0.0.1, and outlasts the member."""
     script = """
@@ -222,6 +226,7 @@ def test_a_hook_in_the_container_reaches_the_agent_and_is_not_killed() -> None:
     assert "hook ended" in done.stdout
 
 
+@pytest.mark.slow
 async def test_members_shows_which_member_owns_which_work(
     fleet: Fleet, capsys: pytest.CaptureFixture[str]
 ) -> None:

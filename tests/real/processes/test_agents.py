@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from rapid._tools.agent.fleet import Fleet, Overdue
+from tests.support.markers import SLOW
 from tests.support.processes import started_on_loop
 
 from .waiting import LAN, LOCAL, complaints, differences, form, until, until_all_see
@@ -18,6 +19,7 @@ from .waiting import LAN, LOCAL, complaints, differences, form, until, until_all
 EXAMPLE = Path(__file__).parents[3] / "examples" / "follow_views.py"
 
 
+@pytest.mark.slow
 async def test_five_agents_form_one_cluster(fleet: Fleet) -> None:
     agents = await form(fleet, 5)
     last = [agent.views[-1] for agent in agents]
@@ -29,6 +31,7 @@ async def test_five_agents_form_one_cluster(fleet: Fleet) -> None:
         assert str(agent) in agent.views[0]["joined"]
 
 
+@pytest.mark.slow
 async def test_the_survivor_of_two_reports_a_lost_quorum_and_keeps_its_view(fleet: Fleet) -> None:
     survivor, victim = await form(fleet, 2)
     version = survivor.views[-1]["version"]
@@ -40,6 +43,7 @@ async def test_the_survivor_of_two_reports_a_lost_quorum_and_keeps_its_view(flee
     assert survivor.size == 2
 
 
+@pytest.mark.slow
 async def test_a_crash_of_one_of_three_is_one_view_change(fleet: Fleet) -> None:
     *survivors, victim = await form(fleet, 3)
     version = victim.views[-1]["version"]
@@ -51,6 +55,7 @@ async def test_a_crash_of_one_of_three_is_one_view_change(fleet: Fleet) -> None:
     assert differences(fleet) == []
 
 
+@pytest.mark.verify
 async def test_five_crashes_among_thirty_are_one_view_change(fleet: Fleet) -> None:
     agents = await form(fleet, 30, LAN)
     version = agents[0].views[-1]["version"]
@@ -66,6 +71,7 @@ async def test_five_crashes_among_thirty_are_one_view_change(fleet: Fleet) -> No
     assert differences(fleet) == []
 
 
+@pytest.mark.verify
 async def test_the_cluster_goes_on_when_the_founder_crashes(fleet: Fleet) -> None:
     founder, *survivors = await form(fleet, 5)
     founder.kill()
@@ -75,6 +81,7 @@ async def test_the_cluster_goes_on_when_the_founder_crashes(fleet: Fleet) -> Non
     assert differences(fleet) == []
 
 
+@pytest.mark.verify
 async def test_a_restart_on_the_same_address_is_a_new_member(fleet: Fleet) -> None:
     seed, *others = await form(fleet, 5)
     old = others[-1]
@@ -94,6 +101,7 @@ async def test_a_restart_on_the_same_address_is_a_new_member(fleet: Fleet) -> No
     assert differences(fleet) == []
 
 
+@pytest.mark.slow
 async def test_a_member_that_leaves_is_removed_as_left(fleet: Fleet) -> None:
     *others, leaver = await form(fleet, 5)
     leaver.terminate()
@@ -106,6 +114,7 @@ async def test_a_member_that_leaves_is_removed_as_left(fleet: Fleet) -> None:
     assert differences(fleet) == []
 
 
+@pytest.mark.verify
 async def test_all_members_can_leave_one_after_the_other(fleet: Fleet) -> None:
     agents = await form(fleet, 4)
     for number, leaver in enumerate(agents, start=1):
@@ -115,6 +124,7 @@ async def test_all_members_can_leave_one_after_the_other(fleet: Fleet) -> None:
         assert (leaver.status, complaints(leaver)) == (0, [])
 
 
+@pytest.mark.slow
 async def test_a_second_signal_ends_an_agent_at_once(fleet: Fleet) -> None:
     # with these settings it waits for the silent one for longer than this test does
     survivor, victim = await form(fleet, 2, ("--listen", "127.0.0.1:0", "--settings", "wan"))
@@ -126,6 +136,7 @@ async def test_a_second_signal_ends_an_agent_at_once(fleet: Fleet) -> None:
     assert survivor.status == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "garbage",
     [
@@ -163,6 +174,7 @@ async def test_an_agent_ends_with_its_standard_input(fleet: Fleet) -> None:
     assert agent.status == 1
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 async def test_all_threads_of_an_agent_have_batch_scheduling(fleet: Fleet) -> None:
     for agent in await form(fleet, 2):
@@ -197,6 +209,7 @@ async def test_an_agent_that_joins_ends_at_a_signal(fleet: Fleet) -> None:
     assert agent.status == 0
 
 
+@pytest.mark.slow
 async def test_other_members_see_an_agents_metadata_and_advertised_address(fleet: Fleet) -> None:
     agent = await fleet.start(
         "--listen",
@@ -217,10 +230,11 @@ async def test_other_members_see_an_agents_metadata_and_advertised_address(fleet
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        ((*LOCAL, "--join-timeout", "0.5", "--seed", "127.0.0.1:1"), "127.0.0.1:1"),
-        (
+        pytest.param((*LOCAL, "--join-timeout", "0.5", "--seed", "127.0.0.1:1"), "127.0.0.1:1", marks=SLOW),
+        pytest.param(
             (*LOCAL, "--join-timeout", "0.5", "--seed", "no.such.name.invalid:7400"),
             "no.such.name.invalid:7400",
+            marks=SLOW,
         ),
         (("--listen", "no.such.name.invalid:0"), "cannot listen on no.such.name.invalid:0"),
     ],

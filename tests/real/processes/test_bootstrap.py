@@ -23,6 +23,7 @@ async def waiting(fleet: Fleet, endpoints: Sequence[str], *options: str) -> list
     return agents
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 6])
 async def test_agents_that_start_together_form_one_cluster(fleet: Fleet, count: int) -> None:
     for _ in range(5 if count == 3 else 1):
@@ -55,6 +56,7 @@ async def test_two_of_three_expected_agents_found_no_cluster(fleet: Fleet) -> No
     pytest.fail(f"the cause is missing: {[agent.last_words for agent in agents]}")
 
 
+@pytest.mark.slow
 async def test_a_late_agent_joins_the_cluster_of_the_others(fleet: Fleet) -> None:
     endpoints = free_endpoints(4)
     options = ("--bootstrap-expect", "3", *through(endpoints))
@@ -103,6 +105,7 @@ async def test_two_clusters_with_merge_become_one(fleet: Fleet, tmp_path: Path) 
     assert [view["removed"] for agent in pair for view in agent.views if view["removed"]] == []
 
 
+@pytest.mark.verify
 async def test_of_two_clusters_of_equal_size_one_joins_the_other(fleet: Fleet) -> None:
     endpoints = free_endpoints(2)
     options = ("--settings", "local", "--merge")

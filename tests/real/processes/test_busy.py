@@ -12,6 +12,7 @@ import pytest
 
 import rapid
 from rapid import Cluster, Settings
+from tests.support.markers import SLOW
 from tests.support.ports import free_endpoints
 from tests.support.processes import RAPID, Programs, run_command
 from tests.support.waiting import until
@@ -72,6 +73,7 @@ async def staged(folder, *, secret=None, observers=0.0, **own):
             busy.stdin.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", [None, SECRET])
 async def test_it_outlasts_a_long_call(tmp_path, secret):
     async with staged(tmp_path, secret=secret, busy_timeout=60) as stage:
@@ -83,6 +85,7 @@ async def test_it_outlasts_a_long_call(tmp_path, secret):
         assert stage.count("rejected:method") == 0
 
 
+@pytest.mark.slow
 async def test_observers_can_grant_the_time_too(tmp_path):
     async with staged(tmp_path, observers=FOREVER) as stage:
         stage.hold(FOREVER)
@@ -95,7 +98,7 @@ async def test_observers_can_grant_the_time_too(tmp_path):
 
 @pytest.mark.parametrize("secret", [None, SECRET])
 @pytest.mark.parametrize("end", [signal.SIGSTOP, signal.SIGKILL], ids=["frozen", "killed"])
-@pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.parametrize("is_busy", [pytest.param(False, marks=SLOW), True])
 @pytest.mark.each_value
 async def test_a_dead_member_gets_no_allowance(tmp_path, secret, end, is_busy):
     async with staged(tmp_path, secret=secret, busy_timeout=FOREVER) as stage:
@@ -106,6 +109,7 @@ async def test_a_dead_member_gets_no_allowance(tmp_path, secret, end, is_busy):
         await until(lambda: stage.removals)
 
 
+@pytest.mark.slow
 async def test_the_allowance_ends(tmp_path):
     async with staged(tmp_path, busy_timeout=2) as stage:
         stage.hold(FOREVER)
@@ -114,6 +118,7 @@ async def test_the_allowance_ends(tmp_path):
         assert stage.count("busy_timeouts") >= 1
 
 
+@pytest.mark.slow
 async def test_by_default_a_long_call_evicts_and_is_named(tmp_path):
     async with staged(tmp_path) as stage:
         stage.hold(7)
@@ -129,6 +134,7 @@ async def test_by_default_a_long_call_evicts_and_is_named(tmp_path):
         assert stage.count("busy_subjects") == 0
 
 
+@pytest.mark.slow
 async def test_a_suspension_is_not_blamed_on_the_gil(tmp_path):
     async with staged(tmp_path, busy_timeout=FOREVER) as stage:
         stage.busy.send_signal(signal.SIGSTOP)
@@ -141,6 +147,7 @@ async def test_a_suspension_is_not_blamed_on_the_gil(tmp_path):
         assert (await stage.find())["suspension"]["suspects"] == [stage.address]
 
 
+@pytest.mark.slow
 async def test_a_joiner_outwaits_a_busy_observer(tmp_path):
     async with staged(tmp_path, observers=FOREVER, secret=SECRET) as stage:
         stage.hold(5)

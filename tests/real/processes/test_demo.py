@@ -14,6 +14,7 @@ from uuid import uuid4
 
 import pytest
 
+from tests.support.markers import SLOW
 from tests.support.waiting import until
 
 MARK = "RAPID_TEST_RUN"
@@ -71,6 +72,7 @@ async def demo() -> AsyncIterator[Run]:
         await run.process.communicate()
 
 
+@pytest.mark.slow
 async def test_the_demo_prints_one_json_summary_and_leaves_no_process(demo: Run) -> None:
     process = await demo.start("--nodes", "5", "--kill", "1", "--settings", "local", "--json")
     out, errors = await process.communicate()
@@ -83,6 +85,7 @@ async def test_the_demo_prints_one_json_summary_and_leaves_no_process(demo: Run)
     assert demo.alive() == []
 
 
+@pytest.mark.slow
 async def test_the_demo_prints_a_line_for_each_step(demo: Run) -> None:
     process = await demo.start("--nodes", "3", "--kill", "1", "--settings", "local")
     out, _ = await process.communicate()
@@ -94,6 +97,7 @@ async def test_the_demo_prints_a_line_for_each_step(demo: Run) -> None:
     assert "all survivors have the same view" in text
 
 
+@pytest.mark.slow
 async def test_most_members_can_be_killed_where_only_a_few_vote(demo: Run) -> None:
     process = await demo.start(
         "--voters", "2", "--nodes", "7", "--kill", "5", "--settings", "local", "--json"
@@ -123,14 +127,14 @@ async def released(_: Run, process: Process) -> None:
             return
 
 
-@pytest.mark.parametrize("phase", [starting, released])
+@pytest.mark.parametrize("phase", [starting, pytest.param(released, marks=SLOW)])
 @pytest.mark.parametrize(
     ("number", "status"),
     [
         (signal.SIGINT, 130),
-        (signal.SIGTERM, 143),
-        (signal.SIGHUP, 129),
-        (signal.SIGKILL, -9),
+        pytest.param(signal.SIGTERM, 143, marks=SLOW),
+        pytest.param(signal.SIGHUP, 129, marks=SLOW),
+        pytest.param(signal.SIGKILL, -9, marks=SLOW),
     ],
 )
 async def test_the_demo_leaves_no_process_however_it_ends(
@@ -147,6 +151,7 @@ async def test_the_demo_leaves_no_process_however_it_ends(
     await until(lambda: not demo.alive())
 
 
+@pytest.mark.slow
 async def test_the_demo_leaves_no_process_when_nobody_reads_its_output(demo: Run) -> None:
     process = await demo.start("--nodes", "4", "--kill", "1")
     assert process.stdout is not None

@@ -11,6 +11,7 @@ import pytest
 from rapid._tools.agent.address import admin_endpoint
 from rapid._tools.agent.fleet import AgentProcess, Fleet
 from rapid.cli.remote import AgentClient
+from tests.support.markers import SLOW
 from tests.support.ports import free_endpoints
 
 from .waiting import clusters_of, differences, newest, through, until, until_all_see, until_one_cluster
@@ -43,7 +44,7 @@ def node_id(agent: AgentProcess) -> str:
     return str(listening["node_id"])
 
 
-@pytest.mark.parametrize("how", [AgentProcess.kill, AgentProcess.terminate])
+@pytest.mark.parametrize("how", [AgentProcess.kill, pytest.param(AgentProcess.terminate, marks=SLOW)])
 async def test_a_cluster_goes_on_after_all_its_members_have_ended_at_once(
     fleet: Fleet, tmp_path: Path, how: End
 ) -> None:

@@ -53,6 +53,7 @@ async def test_others_continue_the_work_of_a_member_that_was_killed_or_stopped(w
     assert overlaps(workers.reader.entries) == {}
 
 
+@pytest.mark.slow
 async def test_work_moves_with_each_member_that_joins_or_leaves(workers: Workers) -> None:
     await workers.start(3)
     for number in range(3):

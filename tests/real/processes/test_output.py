@@ -17,6 +17,7 @@ import pytest
 from rapid._tools.agent.address import admin_endpoint
 from rapid._tools.agent.fleet import Fleet
 from rapid.cli.remote import AgentClient as Remote
+from tests.support.markers import SLOW
 from tests.support.ports import free_endpoints
 
 from .waiting import LOCAL, complaints, until, until_all_see
@@ -69,7 +70,11 @@ def wait_until_member(remote: Remote) -> None:
 
 @pytest.mark.parametrize(
     ("number", "options"),
-    [(signal.SIGTERM, ["--json"]), (signal.SIGINT, []), (signal.SIGHUP, [])],
+    [
+        pytest.param(signal.SIGTERM, ["--json"], marks=SLOW),
+        (signal.SIGINT, []),
+        pytest.param(signal.SIGHUP, [], marks=SLOW),
+    ],
 )
 async def test_an_agent_whose_output_nobody_reads_can_still_leave(
     number: signal.Signals, options: list[str], fleet: Fleet, begin: Begin
@@ -91,6 +96,7 @@ async def test_an_agent_whose_output_nobody_reads_can_still_leave(
     os.close(writing)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", ["a full disk", "no reader"])
 async def test_an_agent_whose_output_cannot_be_written_stays_a_member(
     what: str, fleet: Fleet, begin: Begin
@@ -122,6 +128,7 @@ async def test_an_agent_whose_output_cannot_be_written_stays_a_member(
     assert said[1].endswith(" lines were not read from standard output")
 
 
+@pytest.mark.slow
 async def test_an_agent_leaves_at_a_hangup_unless_that_is_ignored(fleet: Fleet, begin: Begin) -> None:
     seed = await fleet.start(*LOCAL)
     await until(fleet, lambda: seed.view)

@@ -93,6 +93,7 @@ def assert_three_distinct_members(folder):
     assert reports == 3 * [{"forked": True, "threads": 1, "ids": reports[0]["ids"], "imported": []}]
 
 
+@pytest.mark.slow
 def test_children_of_a_forkserver_form_a_cluster_without_imports(shop):
     run_python("-c", FORKSERVER, cwd=shop, timeout=100)
     assert_three_distinct_members(shop)

@@ -58,6 +58,7 @@ async def formed(fleet: Fleet, endpoints: Sequence[str], seeds: Sequence[str]) -
     return agents
 
 
+@pytest.mark.verify
 @pytest.mark.parametrize("count", [6, pytest.param(30, marks=pytest.mark.verify)])
 async def test_the_cluster_survives_a_rolling_restart(fleet: Fleet, count: int) -> None:
     """The next is killed once the one before is back: the cluster lives on."""
@@ -76,6 +77,7 @@ async def test_the_cluster_survives_a_rolling_restart(fleet: Fleet, count: int) 
     assert clusters_of(fleet.agents) == {cluster}
 
 
+@pytest.mark.verify
 @pytest.mark.parametrize("count", [12, pytest.param(30, marks=pytest.mark.verify)])
 async def test_agents_that_are_all_restarted_at_once_form_one_new_cluster(fleet: Fleet, count: int) -> None:
     """Nobody waits for anyone: the old cluster dies with its last member, and one new one comes after it."""
@@ -103,6 +105,7 @@ async def stop_until_evicted(fleet: Fleet, agents: Sequence[AgentProcess], victi
     victim.send(signal.SIGCONT)
 
 
+@pytest.mark.verify
 async def test_an_agent_that_was_stopped_for_too_long_rejoins_by_itself(fleet: Fleet) -> None:
     agents = await form(fleet, 4)
     *others, victim = agents
@@ -119,6 +122,7 @@ async def test_an_agent_that_was_stopped_for_too_long_rejoins_by_itself(fleet: F
     assert victim.status is None
 
 
+@pytest.mark.slow
 async def test_an_evicted_agent_that_may_not_rejoin_ends(fleet: Fleet) -> None:
     agents = await form(fleet, 4, (*LOCAL, "--no-rejoin"))
     *others, victim = agents
@@ -132,6 +136,7 @@ async def test_an_evicted_agent_that_may_not_rejoin_ends(fleet: Fleet) -> None:
     assert [agent.size for agent in others] == [3, 3, 3]
 
 
+@pytest.mark.verify
 async def test_half_of_ten_agents_can_leave_at_once(fleet: Fleet) -> None:
     agents = await form(fleet, 10, LAN)
     leavers, stayers = agents[::2], agents[1::2]

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import signal
 
+import pytest
+
 from rapid._tools.agent.fleet import Fleet
 
 from .waiting import LOCAL, differences, form, until_all_see
@@ -19,6 +21,7 @@ HASTY = (
 """To it one failed probe is a verdict, and most of the time there is a probe on its way."""
 
 
+@pytest.mark.slow
 async def test_an_agent_that_was_stopped_has_no_other_removed(fleet: Fleet) -> None:
     """Its probes were on their way when it was stopped, and their timeouts passed while it slept."""
     others = await form(fleet, 3, PATIENT)

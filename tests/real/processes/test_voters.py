@@ -7,6 +7,7 @@ import signal
 import pytest
 
 from rapid._tools.agent.fleet import AgentProcess, Fleet
+from tests.support.markers import SLOW
 
 from .waiting import LOCAL, differences, form, until, until_all_see
 
@@ -22,7 +23,7 @@ async def ensemble(fleet: Fleet, voters: int, workers: int) -> tuple[list[AgentP
     return deciding, others
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+@pytest.mark.parametrize("number", [signal.SIGKILL, pytest.param(signal.SIGSTOP, marks=SLOW)])
 async def test_either_of_two_workers_survives_the_other(fleet: Fleet, number: signal.Signals) -> None:
     """Two members that vote by themselves cannot agree on that; see ``test_agents.py``."""
     voters, [worker, victim] = await ensemble(fleet, 3, 2)
@@ -32,6 +33,7 @@ async def test_either_of_two_workers_survives_the_other(fleet: Fleet, number: si
     assert differences(fleet) == []
 
 
+@pytest.mark.verify
 async def test_all_workers_can_be_killed_at_once(fleet: Fleet) -> None:
     voters, workers = await ensemble(fleet, 3, 8)
     for worker in workers:
@@ -40,6 +42,7 @@ async def test_all_workers_can_be_killed_at_once(fleet: Fleet) -> None:
     assert not any(voter.events("quorum lost") for voter in voters)
 
 
+@pytest.mark.verify
 async def test_workers_learn_that_the_voters_have_lost_their_quorum(fleet: Fleet) -> None:
     voters, workers = await ensemble(fleet, 3, 3)
     for voter in voters[1:]:
@@ -48,6 +51,7 @@ async def test_workers_learn_that_the_voters_have_lost_their_quorum(fleet: Fleet
     assert all(worker.size == 6 for worker in workers)
 
 
+@pytest.mark.verify
 async def test_workers_go_on_with_a_voter_that_replaces_a_killed_one(fleet: Fleet) -> None:
     voters, workers = await ensemble(fleet, 3, 2)
     voters[0].kill()

@@ -59,6 +59,7 @@ def start(tmp_path):
         yield start
 
 
+@pytest.mark.slow
 async def test_the_keys_outlive_the_process_that_got_them(start, session):
     first, seed, url = await start()
     await write(session, url, "old")
@@ -77,6 +78,7 @@ async def test_a_version_that_is_no_number_is_a_bad_request(start, session):
         assert response.status == 400
 
 
+@pytest.mark.slow
 async def test_an_evicted_replica_serves_nothing_stale_and_still_hands_off_later(start, session):
     async with (
         rapid.Cluster("127.0.0.1:0") as member,

@@ -19,6 +19,7 @@ async def ask_all(server):
         return await asyncio.gather(*(client.get(f"/users/{user}") for user in range(20)))
 
 
+@pytest.mark.slow
 @rapid.testing.virtual(strict=True, seeds=3)
 async def test_no_request_fails_during_a_rolling_restart(network):
     async def replace(server):

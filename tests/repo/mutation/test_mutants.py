@@ -33,6 +33,7 @@ def test_a_mutant_is_named_by_the_lines_that_it_changes():
     assert changed_lines(before, after) == ("return a < 1", "return a <= 1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("expected", "told"), [(4, "survivors: same\n"), (5, "fails without a mutant")])
 def test_a_mutant_is_killed_only_by_a_test_that_passes_without_it(tmp_path, expected, told):
     (tmp_path / "twice.py").write_text("def twice(n):\n    return 2 * n\n")

@@ -45,6 +45,7 @@ def read_outcomes(printed, name):
     return re.findall(rf"^{name} +(\w+) +build/", printed, re.MULTILINE)
 
 
+@pytest.mark.slow
 def test_a_planted_bug_fails_the_command_and_stays_in_the_table_after_its_fix(checkout):
     def attempt():
         command = ("make", "long-checks", "OPTIONS=slow", "WORKERS=0")

@@ -71,7 +71,7 @@ def run_ci(folder, script, *arguments, make='echo "output of $1"'):
         *(("run", one) for one in ("nothing", "lint", "demo", "types", "test", "docs", "check-wheel")),
         *(("run", one) for one in ("REST=library project", "verify tests/release")),
         *(("nightly", one) for one in ("REST=library", "types", "check-package", "behaviour")),
-        *(("nightly", one) for one in ("nothing", "install", "REST=simulated", "REST=real", "bench-smoke")),
+        *(("nightly", one) for one in ("nothing", "install", "REST=slow", "bench-smoke")),
     ],
 )
 def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path, script, failing):
@@ -81,7 +81,7 @@ def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path
 
 
 def test_the_nightly_checks_run_only_the_named_steps(tmp_path):
-    done = run_ci(tmp_path, "nightly", "simulated", "bench")
+    done = run_ci(tmp_path, "nightly", "slow", "bench")
     ran = re.findall(r"output of (.+)", done.stdout)
     assert (done.returncode, sorted(ran)) == (0, ["bench-smoke", "install", "test-rest"])
 

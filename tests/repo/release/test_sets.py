@@ -13,7 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from scripts.release.checks import CHECKS
-from tests.support.parts import SECTIONS, covers, find_stale, names_of
+from tests.support.parts import names_of
 from tests.support.processes import ROOT, run_command, run_python
 from tests.support.requirements import require
 
@@ -74,6 +74,7 @@ def commands():
     return [*list_commands("run"), *list_commands("nightly"), *(check.command for check in CHECKS.values())]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_every_case_belongs_to_a_set(commands, tmp_path):
     require("ortools")  # without it, files are skipped that other interpreters run
@@ -87,15 +88,11 @@ def test_every_case_belongs_to_a_set(commands, tmp_path):
     assert find_homeless(cases, commands) == []
 
     # these checks share this test, because a collection takes long
-    handwritten = [name for section, names in SECTIONS.items() if section != "slow" for name in names]
-    assert find_stale(handwritten, [case for case, *_ in cases]) == []
     runs = list_runs(list_commands("run"))
     times = {case[0]: sum(run.selects(*case) for run in runs) for case in cases}
     assert [case for case in times if times[case] > 1] == [], ".ci/run runs these twice"
-    plain = parse_run("python -m pytest --quiet")
-    files = {names_of(case[0])[2] for case in cases if plain.selects(*case)}
-    files -= {names_of(case)[2] for case in times if times[case]}
-    assert [file for file in files if not covers(SECTIONS["tools"], file)] == [], "no case in .ci/run"
+    unmarked = parse_run("python -m pytest --quiet").selects
+    assert [case for case in cases if unmarked(*case) and "slow" not in case[1] and not times[case[0]]] == []
 
 
 @pytest.mark.parametrize("target", ["hosts", "neighbours", "windows", "macos"])
@@ -107,13 +104,13 @@ def test_the_check_finds_a_case_in_no_set():
     commands = ["nice make test", "make verify-cases", "make web", "make kubernetes PYTEST_FLAGS='-k one'"]
     found = [
         ("tests/test_a.py::everyday", [], "everyday"),
-        ("tests/test_a.py::long", ["verify"], "real"),
+        ("tests/test_a.py::long", ["verify"], "slow"),
         ("tests/real/web/test_a.py::web", ["web"], "everyday"),
     ]
     lost = [
-        ("tests/test_a.py::in_another_part", [], "real"),
+        ("tests/test_a.py::in_another_part", [], "slow"),
         ("tests/test_a.py::with_another_marker", ["verify", "bulk"], "everyday"),
         ("tests/test_a.py::in_another_folder", ["web"], "everyday"),
-        ("tests/real/deploy/test_a.py::without_the_keyword", ["kubernetes"], "real"),
+        ("tests/real/deploy/test_a.py::without_the_keyword", ["kubernetes"], "slow"),
     ]
     assert find_homeless(found + lost, commands) == [case for case, *_ in lost]

@@ -236,6 +236,7 @@ def test_no_agreement_is_reported_with_who_holds_what() -> None:
         world.expect_agreement(20.0)
 
 
+@pytest.mark.slow
 def test_state_does_not_grow_with_churn() -> None:
     world = cluster(6)
     sizes = []

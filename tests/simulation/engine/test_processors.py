@@ -169,6 +169,7 @@ def cluster(processors: Processors | None, seed: int = 1) -> tuple[World, float]
     return world, world.expect_agreement(30.0)
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_events() -> None:
     def run(seed: int) -> tuple[str, float]:
         world, _ = cluster(Processors.measured(cores=2), seed)

@@ -33,6 +33,7 @@ from rapid.simulation.random_worlds.writing import WritingFleet, WritingForcing,
 from tests.simulation import voting_mutants as voting
 from tests.simulation import world_mutants as mutants
 from tests.simulation.mutants import Mutant
+from tests.support.markers import slow_except
 from tests.support.processes import run_python
 
 from .promises import assert_promises
@@ -157,7 +158,24 @@ def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everyt
     assert all(0 <= turn < 40 for turn in KIND_BY_REMAINDER)
 
 
-@pytest.mark.parametrize(("kind", "seed"), HOLD, ids=[f"{kind.__name__}-{seed}" for kind, seed in HOLD])
+@pytest.mark.parametrize(
+    ("kind", "seed"),
+    slow_except(
+        HOLD,
+        (Forcing, 4),
+        (LeftBehind, 4),
+        (LeftBehind, 10),
+        (PowerLoss, 14084194),
+        (Owning, 1001567),
+        (Reduced, 0),
+        (Reduced, 2),
+        (Voting, 17),
+        (Voting, 96),
+        (Intruder, 79),
+        (Forcing, 14000429),
+    ),
+    ids=[f"{kind.__name__}-{seed}" for kind, seed in HOLD],
+)
 def test_a_world_keeps_every_promise(kind: type[RandomWorld], seed: int) -> None:
     assert_promises(kind(seed))
 
@@ -170,6 +188,7 @@ def test_a_world_is_replayed_by_its_seed_and_its_checks_run(kind: type[RandomWor
     assert (first.problem, first.trace, first.hash) == (again.problem, again.trace, again.hash)
 
 
+@pytest.mark.verify
 def test_no_kind_depends_on_the_hash_seed() -> None:
     seeds = [4, 7, 9, 25, 31, 32, 37, 39]
     program = f"from {run_seed.__module__} import run_seed\nprint([run_seed(s).hash for s in {seeds}])"
@@ -177,7 +196,11 @@ def test_no_kind_depends_on_the_hash_seed() -> None:
     assert printed.strip() == str([run_seed(seed).hash for seed in seeds])
 
 
-@pytest.mark.parametrize(("mutant", "kind", "by", "first"), PLANTED, ids=[row[0].__name__ for row in PLANTED])
+@pytest.mark.parametrize(
+    ("mutant", "kind", "by", "first"),
+    slow_except(PLANTED, "unrequested_replies_count", "join_delay_is_not_reported"),
+    ids=[row[0].__name__ for row in PLANTED],
+)
 def test_a_planted_bug_is_found_by_a_world_of_a_kind(
     mutant: Mutant, kind: type[RandomWorld], by: str, first: int
 ) -> None:

@@ -10,6 +10,7 @@ import pytest
 from rapid.cli import simulate
 from rapid.simulation.random_worlds.by_seed import ALL_FAULTS, never_occurred, run_seed
 from rapid.simulation.random_worlds.random_faults import PATHS, RandomFaults
+from tests.support.markers import SLOW, slow_except
 
 from .promises import assert_promises
 
@@ -21,21 +22,45 @@ def parsed(*arguments: str) -> argparse.Namespace:
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.verify) for seed in range(12, 40))]
+    "seed",
+    slow_except(
+        [*range(12), *(pytest.param(seed, marks=pytest.mark.verify) for seed in range(12, 40))], 1, 7
+    ),
 )
 def test_a_seed_keeps_every_promise(seed: int) -> None:
     assert_promises(RandomFaults(seed))
 
 
-@pytest.mark.parametrize("seed", [9, 41, 58, 116, 130, 157, 177, 187, 222, 280, 384, 840, 980, 6206, 53234])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(9, marks=SLOW),
+        41,
+        pytest.param(58, marks=SLOW),
+        pytest.param(116, marks=SLOW),
+        pytest.param(130, marks=SLOW),
+        pytest.param(157, marks=SLOW),
+        177,
+        pytest.param(187, marks=SLOW),
+        pytest.param(222, marks=SLOW),
+        pytest.param(280, marks=SLOW),
+        384,
+        840,
+        980,
+        pytest.param(6206, marks=SLOW),
+        pytest.param(53234, marks=SLOW),
+    ],
+)
 def test_seeds_that_broke_a_promise(seed: int) -> None:
     assert_promises(RandomFaults(seed))
 
 
+@pytest.mark.slow
 def test_a_seed_runs_the_same_again() -> None:
     assert run_seed(7).hash == run_seed(7).hash
 
 
+@pytest.mark.slow
 def test_the_command_prints_what_occurred(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.run(parsed("--seeds", "10-13", "--jobs", "2")) == 0
     printed = capsys.readouterr().out
@@ -43,6 +68,7 @@ def test_the_command_prints_what_occurred(capsys: pytest.CaptureFixture[str]) ->
     assert "fast_decisions" in printed
 
 
+@pytest.mark.slow
 def test_the_command_fails_when_something_never_occurred() -> None:
     assert simulate.run(parsed("--seeds", "10", "--coverage", "1")) == 1
 

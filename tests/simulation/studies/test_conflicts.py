@@ -107,6 +107,7 @@ def by_chance(h: int, low: int, k: int = 10) -> float:
     return 2 * ways / comb(2 * k, k)
 
 
+@pytest.mark.verify
 def test_figure_11_two_failed_members_conflict_as_often_as_chance_says() -> None:
     study = ConflictStudy(nodes=1002, failed=(2,), repetitions=1, published=True)
     for row in study.measure(Part(2, 0)):
@@ -121,6 +122,7 @@ def test_figure_11_by_chance_is_what_the_paper_reads() -> None:
         assert 100 * by_chance(h, low) == pytest.approx(percent, rel=0.15)
 
 
+@pytest.mark.slow
 def test_the_wider_apart_the_watermarks_the_fewer_conflicts() -> None:
     study = ConflictStudy(nodes=150, failed=(2, 4), repetitions=2, seed=5)
     rows = study.combined(map(study.measure, study.parts()))
@@ -133,6 +135,7 @@ def test_the_wider_apart_the_watermarks_the_fewer_conflicts() -> None:
             assert all(rate[less, low, failed] >= rate[more, low, failed] for less, more in pairwise(study.h))
 
 
+@pytest.mark.slow
 def test_the_seed_decides_and_nothing_else() -> None:
     study = ConflictStudy(nodes=40, failed=(2, 3), repetitions=2, seed=1)
     parts = study.parts()

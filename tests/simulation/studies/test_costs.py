@@ -25,6 +25,7 @@ def cost(nodes: int, seed: int = 1) -> Cost:
     return CostStudy(size=one, nodes=(nodes,), seed=seed).measure(nodes)
 
 
+@pytest.mark.slow
 def test_as_many_messages_as_the_world_sees() -> None:
     world = scenarios.stable_cluster(30, 4)
     world.run(scenarios.STABLE_SECONDS - 3.0)
@@ -63,6 +64,7 @@ def test_probes_and_acks_are_kept_apart() -> None:
     assert 3 * measured.probing.mean_sent < measured.probing.mean_bytes < 7 * measured.probing.mean_sent
 
 
+@pytest.mark.slow
 def test_section_6_messages_a_member_do_not_grow_with_the_cluster() -> None:
     def has_content(message: Message) -> int:
         is_batch = isinstance(message, GossipBatch)

@@ -19,6 +19,7 @@ def test_a_bootstrap_takes_as_long_as_in_the_same_world() -> None:
     assert study.measure(Part(30, 0)).bootstrap == seconds
 
 
+@pytest.mark.slow
 def test_members_that_share_a_core_take_longer() -> None:
     alone, shared = (
         LoadStudy(nodes=(40,), per_core=members, crashed=4).measure(Part(40, 0)) for members in (1, 20)

@@ -29,6 +29,7 @@ from rapid import (
 )
 from rapid._tools.agent.admin_access import AdminAccess
 from rapid._tools.agent.server import bound
+from tests.support.markers import SLOW
 
 from .stub import CLUSTER, Stub, at, member
 
@@ -107,6 +108,7 @@ async def test_metrics_in_a_format_of_their_own(stub: Stub) -> None:
         assert found == (200, "text/plain", b"rapid_size 4\n")
 
 
+@pytest.mark.slow
 async def test_a_placement_is_there_only_when_the_agent_has_one(stub: Stub) -> None:
     async with stub.serving() as where:
         assert (await get(where, "/placement"))[0] == 404
@@ -122,6 +124,7 @@ async def test_a_placement_is_there_only_when_the_agent_has_one(stub: Stub) -> N
         assert await get(where, "/placement") == (503, {"error": "no such file"})
 
 
+@pytest.mark.slow
 async def test_why(stub: Stub) -> None:
     stub.alert(at(2), range(10))
     stub.change(removed=[at(2)])
@@ -136,6 +139,7 @@ async def test_why(stub: Stub) -> None:
         assert (await get(where, "/why"))[0] == 400
 
 
+@pytest.mark.slow
 async def test_health() -> None:
     stub = Stub()
     async with stub.serving() as where:
@@ -194,9 +198,9 @@ async def test_an_update_is_answered_with_the_view_that_has_it(stub: Stub) -> No
 @pytest.mark.parametrize(
     ("content", "problem"),
     [
-        (None, "update: expected an object with"),
+        pytest.param(None, "update: expected an object with", marks=SLOW),
         ([], "update: expected an object with"),
-        ({}, "update: expected an object with"),
+        pytest.param({}, "update: expected an object with", marks=SLOW),
         ({"role": "db"}, "update: expected an object with"),
         ({"metadata": "role=db"}, "invalid metadata 'role=db': expected an object"),
         ({"votes": "no"}, "votes: expected True or False"),
@@ -212,13 +216,13 @@ async def test_an_update_that_is_not_valid_is_rejected(stub: Stub, content: Any,
 @pytest.mark.parametrize(
     ("path", "refusal", "status"),
     [
-        ("/leave", LeaveTimeout("nobody agreed"), 504),
+        pytest.param("/leave", LeaveTimeout("nobody agreed"), 504, marks=SLOW),
         ("/leave", StateError("not yet"), 409),
         ("/update", MetadataError("too large"), 400),
         ("/update", StateError("not yet"), 409),
         ("/update", WaitTimeout("nobody agreed"), 504),
-        ("/force-new-cluster", QuorumError("a quorum answers"), 409),
-        ("/force-new-cluster", StateError("not yet"), 409),
+        pytest.param("/force-new-cluster", QuorumError("a quorum answers"), 409, marks=SLOW),
+        pytest.param("/force-new-cluster", StateError("not yet"), 409, marks=SLOW),
     ],
 )
 async def test_a_command_that_fails_says_why(stub: Stub, path: str, refusal: RapidError, status: int) -> None:
@@ -322,6 +326,7 @@ async def test_the_stream_begins_with_the_view_and_goes_on(stub: Stub) -> None:
             assert await stream.next() is None
 
 
+@pytest.mark.slow
 async def test_a_stream_that_was_torn_goes_on_where_it_was(stub: Stub) -> None:
     async with stub.serving() as where:
         stub.change(removed=[at(3)])
@@ -366,6 +371,7 @@ def test_the_page_puts_text_in_as_text_only() -> None:
     assert all(what.startswith("() =>") for what in re.findall(r"(?:Timeout|Interval)\((.{5})", script))
 
 
+@pytest.mark.slow
 async def test_scrape_targets_for_prometheus() -> None:
     stub = Stub()
     async with stub.serving() as where:

@@ -21,6 +21,7 @@ from rapid import BindError, Endpoint
 from rapid._tools.agent import admin as admin_module
 from rapid._tools.agent import connections
 from rapid._tools.agent.server import bound, most_connections, serving
+from tests.support.markers import SLOW
 from tests.support.processes import started
 from tests.support.waiting import until
 
@@ -77,7 +78,14 @@ def stub() -> Stub:
     return stub
 
 
-@pytest.mark.parametrize("data", [b"", HALF, b"POST /leave HTTP/1.1\r\nHost: localhost\r\nContent-Le"])
+@pytest.mark.parametrize(
+    "data",
+    [
+        pytest.param(b"", marks=SLOW),
+        HALF,
+        pytest.param(b"POST /leave HTTP/1.1\r\nHost: localhost\r\nContent-Le", marks=SLOW),
+    ],
+)
 async def test_a_request_that_does_not_come_is_not_waited_for(
     data: bytes, stub: Stub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -130,6 +138,7 @@ async def test_requests_in_one_packet_are_all_answered(stub: Stub, monkeypatch: 
     assert stub.stats == {}
 
 
+@pytest.mark.slow
 async def test_half_requests_keep_nobody_out(stub: Stub) -> None:
     async with stub.serving(most=4) as where, clients(where, 20, HALF) as some:
         # who has waited longest gives way
@@ -180,6 +189,7 @@ async def test_streams_of_events_leave_room_for_others(stub: Stub, monkeypatch: 
         streams.pop().close()
 
 
+@pytest.mark.slow
 async def test_an_answer_that_is_not_taken_is_not_kept(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "TAKEN_WITHIN", 0.05)
     large = member(1, metadata={str(number): "x" * 100 for number in range(100)})
@@ -195,9 +205,9 @@ async def test_an_answer_that_is_not_taken_is_not_kept(stub: Stub, monkeypatch: 
 @pytest.mark.parametrize(
     ("request_", "status"),
     [
-        (b"GET /livez HTTP/1.1\r\nHost: x\r\n" + b"a: " + b"b" * 20_000, b"400"),
+        pytest.param(b"GET /livez HTTP/1.1\r\nHost: x\r\n" + b"a: " + b"b" * 20_000, b"400", marks=SLOW),
         (b"GET /" + b"a" * 20_000, b"400"),
-        (b"\x16\x03\x01\r\n\r\n", b"400"),
+        pytest.param(b"\x16\x03\x01\r\n\r\n", b"400", marks=SLOW),
     ],
     ids=["long headers", "long line", "noise"],
 )
@@ -289,6 +299,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_running_out_of_descriptors_floods_nothing_and_passes() -> None:
     with started(sys.executable, "-c", EXHAUSTED, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdout is not None

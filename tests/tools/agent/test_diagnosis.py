@@ -57,6 +57,7 @@ async def start(network, count, app=work, **options):
     return members
 
 
+@pytest.mark.slow
 def test_one_address_leads_to_all_members_and_nothing_changes():
     async def main(network):
         members = await start(network, 4)
@@ -85,6 +86,7 @@ def test_a_member_answers_while_its_application_is_blocked():
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 def test_a_broken_link_is_named_with_both_ends():
     async def main(network):
         a, b, c = await start(network, 3)
@@ -120,6 +122,7 @@ def test_only_voters_that_answer_nobody_lead_to_the_advice_to_force():
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 def test_a_member_that_is_cut_off_is_found_through_the_majority():
     async def main(network):
         a, b, c = await start(network, 3)
@@ -133,6 +136,7 @@ def test_a_member_that_is_cut_off_is_found_through_the_majority():
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_healed", [False, True])
 def test_a_second_cluster_is_found_through_the_seeds(is_healed):
     async def main(network):
@@ -153,6 +157,7 @@ def test_a_second_cluster_is_found_through_the_seeds(is_healed):
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 def test_another_service_at_a_former_address_is_no_second_cluster():
     async def main(network):
         a, _, c = await start(network, 3, cluster_name="shop")
@@ -167,6 +172,7 @@ def test_another_service_at_a_former_address_is_no_second_cluster():
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "cause"), [("pause", "did not run for"), ("crash", "keeps ending")])
 def test_a_flapping_member_is_found_while_it_is_healthy_and_forgotten_later(fault, cause):
     async def main(network):
@@ -190,6 +196,7 @@ def test_a_flapping_member_is_found_while_it_is_healthy_and_forgotten_later(faul
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 def test_a_joiner_with_a_wrong_address_is_found_from_both_sides():
     async def main(network):
         a, b = await start(network, 2)
@@ -208,6 +215,7 @@ def test_a_joiner_with_a_wrong_address_is_found_from_both_sides():
     VirtualNetwork().run(main)
 
 
+@pytest.mark.slow
 def test_a_stuck_lock_is_named_with_its_holder_even_if_waiters_keep_giving_up():
     async def app(cluster):
         async with rapid.locks(cluster) as locks:

@@ -81,6 +81,7 @@ def get(url):
             return error.code, json.load(error)
 
 
+@pytest.mark.slow
 async def test_why_locks_and_force_new_cluster_work_under_a_prefix(command, monkeypatch):
     async with AsyncExitStack() as stack:
         a = await join(stack)
@@ -133,6 +134,7 @@ async def test_a_timeout_names_the_blocked_loop_and_what_still_answers(command, 
     assert (status, "event loop" in said, "'rapid status'" in said) == (3, True, True)
 
 
+@pytest.mark.slow
 async def test_members_names_the_grantor_and_leave_says_that_the_process_stays(command, monkeypatch):
     monkeypatch.setenv("RAPID_ADMIN_TOKEN", "key")
     async with Cluster(ANY, settings=LOCAL) as cluster, mounted(Admin(cluster, token="key")) as url:

@@ -103,6 +103,7 @@ async def contains(page: Page, selector: str, expected: str) -> None:
     await playwright.expect(page.locator(selector)).to_contain_text(expected)
 
 
+@pytest.mark.verify
 async def test_members_are_grouped_by_a_metadata_key() -> None:
     stub = Stub()
     stub.change([member(0, metadata={"role": "cache", "note": "<b>bold</b>"})])
@@ -130,6 +131,7 @@ async def test_members_are_grouped_by_a_metadata_key() -> None:
         await text(page, "#found", "4 of 12")
 
 
+@pytest.mark.verify
 @pytest.mark.parametrize("size", [3, 20])
 async def test_a_tile_shows_all_of_its_metadata(size: int) -> None:
     stub = Stub()
@@ -141,6 +143,7 @@ async def test_a_tile_shows_all_of_its_metadata(size: int) -> None:
             line => line.scrollWidth <= line.clientWidth && line.scrollHeight <= line.clientHeight)""")
 
 
+@pytest.mark.verify
 async def test_reports_are_shown_as_they_arrive() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(20))
@@ -203,6 +206,7 @@ async def test_the_history_says_who_joined_left_and_failed() -> None:
         await text(page, "#news", f"View 2: {at(7)} joined; {at(4)} failed; {at(3)} left.")
 
 
+@pytest.mark.verify
 async def test_who_votes_is_shown_where_not_all_do() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(4))
@@ -221,6 +225,7 @@ async def test_who_votes_is_shown_where_not_all_do() -> None:
         await count(page, ".tile.reported", 0)
 
 
+@pytest.mark.verify
 async def test_why_is_one_click_away() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(20))
@@ -243,6 +248,7 @@ async def test_why_is_one_click_away() -> None:
         await contains(page, "#why caption", "Removed as failed in view 2")
 
 
+@pytest.mark.verify
 async def test_a_member_is_selected_by_keyboard() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(30))
@@ -274,6 +280,7 @@ async def test_a_member_is_selected_by_keyboard() -> None:
         await playwright.expect(tile(page, at(2))).to_be_focused()
 
 
+@pytest.mark.verify
 async def test_every_failed_member_is_shown_as_failed() -> None:
     """Also one whose observers have all failed with it, so that nobody reports it."""
     stub = Stub()
@@ -298,6 +305,7 @@ async def test_every_failed_member_is_shown_as_failed() -> None:
         await count(page, ".tile.failed", len(failed) - 1)
 
 
+@pytest.mark.verify
 async def test_a_report_is_kept_that_comes_before_an_older_answer() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(20))
@@ -321,6 +329,7 @@ async def test_a_report_is_kept_that_comes_before_an_older_answer() -> None:
         await count(page, ".tile.reported", 1)
 
 
+@pytest.mark.verify
 async def test_where_each_shard_is_and_why_it_moved() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(3))
@@ -348,6 +357,7 @@ async def test_where_each_shard_is_and_why_it_moved() -> None:
         await text(page, "#placed", "1 move for view 1. View 2 is not placed yet.")
 
 
+@pytest.mark.verify
 async def test_without_a_placement_nothing_of_it_is_shown() -> None:
     stub = Stub()
     stub.change([member(0)])
@@ -357,6 +367,7 @@ async def test_without_a_placement_nothing_of_it_is_shown() -> None:
         await count(page, ".held", 0)
 
 
+@pytest.mark.verify
 async def test_a_refused_question_is_repeated() -> None:
     stub = Stub()
     stub.change([member(0)])
@@ -368,6 +379,7 @@ async def test_a_refused_question_is_repeated() -> None:
         await count(page, ".tile", 2)
 
 
+@pytest.mark.verify
 async def test_the_health_is_told_in_words_with_what_to_do() -> None:
     stub = Stub()
     async with shown(stub) as page:
@@ -387,6 +399,7 @@ async def test_the_health_is_told_in_words_with_what_to_do() -> None:
         await text(page, "#state", "No connection")
 
 
+@pytest.mark.slow
 @pytest.mark.each_value
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("size", [5, 20, 100])
@@ -418,6 +431,7 @@ async def test_the_page_is_accessible(scheme: Literal["light", "dark"], size: in
             await count(page, "#why table", 1)
 
 
+@pytest.mark.verify
 async def test_the_page_follows_the_dark_mode() -> None:
     stub = Stub()
     stub.change([member(0)])
@@ -429,6 +443,7 @@ async def test_the_page_follows_the_dark_mode() -> None:
         assert sum(map(int, dark[4:-1].split(","))) < 150 < 600 < sum(map(int, light[4:-1].split(",")))
 
 
+@pytest.mark.verify
 async def test_five_hundred_members() -> None:
     stub = Stub()
     stub.change(member(number, metadata={"zone": f"z{number % 3}", "role": "cache"}) for number in range(500))
@@ -463,6 +478,7 @@ LINES = """names => names.map(name => {
 })"""
 
 
+@pytest.mark.verify
 async def test_the_page_loads_calmly_and_addresses_are_readable() -> None:
     def members(form: str, count: int) -> list[Member]:
         marked = {"role": "cache", "rapid.exclusive": "no"}
@@ -495,6 +511,7 @@ async def test_the_page_loads_calmly_and_addresses_are_readable() -> None:
         await playwright.expect(page.locator("#key option")).to_have_text(["nothing", "role"])
 
 
+@pytest.mark.verify
 async def test_the_page_shows_who_holds_locks_and_who_waits() -> None:
     stub = Stub()
     stub.change(map(member, range(3)))
@@ -507,6 +524,7 @@ async def test_the_page_shows_who_holds_locks_and_who_waits() -> None:
         await text(page, "#blocks li", f"users 1 held on {at(1)}, 2 waiting on {at(2)}")
 
 
+@pytest.mark.verify
 async def test_the_page_shows_which_member_owns_which_work() -> None:
     stub = Stub()
     stub.change(map(member, range(4)))
@@ -551,6 +569,7 @@ LEFT_OF = """([selector, word]) => {
 FITS = "[document.body, byId('members'), byId('grid')].every(one => one.scrollWidth <= one.clientWidth)"
 
 
+@pytest.mark.slow
 async def test_long_text_direction_marks_and_ticks_displace_nothing() -> None:
     stub = Stub()
     metadata = {"a" * 300: "b" * 3000} | {f"key{number}": "value" for number in range(80)}
@@ -579,6 +598,7 @@ async def test_long_text_direction_marks_and_ticks_displace_nothing() -> None:
         assert await page.evaluate(FITS)
 
 
+@pytest.mark.slow
 async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_as_text(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -614,6 +634,7 @@ async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_
         assert all(one.startswith(f"{url}/") for one in requested)
 
 
+@pytest.mark.verify
 async def test_a_broken_link_and_blocked_work_are_shown() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(3))
@@ -626,6 +647,7 @@ async def test_a_broken_link_and_blocked_work_are_shown() -> None:
         await contains(page, "#advice", "No lock is granted here")
 
 
+@pytest.mark.verify
 @pytest.mark.skipif(shutil.which("nginx") is None, reason="no nginx here")
 async def test_the_page_follows_the_view_behind_nginx_with_its_defaults(tmp_path) -> None:
     stub, port = Stub(), free_port()

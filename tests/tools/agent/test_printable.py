@@ -38,6 +38,7 @@ def test_it_is_one_line_that_any_terminal_takes(text: str) -> None:
     assert printable(shown) == shown
 
 
+@pytest.mark.slow
 def test_every_control_character_is_an_escape() -> None:
     for code in (*range(0x20), *range(0x7F, 0xA0)):
         assert chr(code) not in printable(chr(code))

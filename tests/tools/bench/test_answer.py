@@ -162,6 +162,7 @@ def test_a_single_system_has_its_time_and_a_missing_one_its_reason(store, sessio
     ]
 
 
+@pytest.mark.slow
 def test_the_page_has_the_plots_and_sentences_before_any_table(store, session, tmp_path):
     finish(store, session, "rapid", 4.2)
     fail(store, session, "<memberlist>")

@@ -55,6 +55,7 @@ def test_without_runs_there_is_nothing_to_fit() -> None:
         measured([])
 
 
+@pytest.mark.slow
 def test_the_fit_finds_other_costs() -> None:
     truth = Processors.measured(cores=2)
     cluster = Measured(12, 1, 2, 1.0, simulated(Case(12, 2, 1.0, 1), truth))

@@ -113,6 +113,7 @@ def test_a_simulated_time_says_what_it_leaves_out(store):
     assert CAVEATS[SIMULATED] in "".join(report._markdown(store, read(store)))
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_a_resumed_failure_stays_in_the_exit_status(tmp_path):
     options = "bootstrap --nodes 3 --members-per-process 2 --measure-only --runs 1 --limit 0.001 --resume"

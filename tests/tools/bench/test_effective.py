@@ -71,6 +71,7 @@ def test_two_commits_match_by_their_values(store):
     assert len(comparison.match_series(*comparison.two_commits(list(load(store)), None))) == 1
 
 
+@pytest.mark.slow
 def test_plots_and_rows_name_the_conditions_in_which_they_differ(store):
     for limit in (30.0, 60.0):
         session = store.session(replace(NOW, step_limit=limit))
@@ -121,6 +122,7 @@ def test_the_export_does_not_guess_a_format(tmp_path, capsys):
     assert (main([*command, "--format", "csv"]), out.exists()) == (0, True)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("has_stderr", [True, pytest.param(False, marks=pytest.mark.verify)])
 def test_the_runs_go_on_without_a_reader_and_warn_of_surprises(has_stderr, tmp_path):

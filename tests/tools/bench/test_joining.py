@@ -47,6 +47,7 @@ def test_the_shortest_abbreviation_of_settle_still_works():
     assert parse("--se 2").settle == 2
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_each_set_up_forms_a_cluster_and_keeps_its_own_results(tmp_path):
     command = (

@@ -125,6 +125,7 @@ def test_a_shared_process_counts_once(store):
     assert store.rows("select inside from processes") == [(None,), (None,), (2,)]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_one_real_cluster_gives_a_bootstrap_and_a_crash_beside_the_model(tmp_path):
     options = "--nodes 9 --kill 2 --members-per-process 6 --slow 1.5 --settle 0 --runs 1 --keep-logs"

@@ -68,6 +68,7 @@ sys.exit(main(sys.argv[1:]))
 """
 
 
+@pytest.mark.slow
 def test_a_run_prints_its_time_without_any_extra(tmp_path):
     arguments = "bench run bootstrap --nodes 3 --runs 1 --settle 0"
     # the agents must not see the secret, which they would refuse

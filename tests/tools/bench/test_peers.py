@@ -156,6 +156,7 @@ class TestBuilds:
 class TestEmbedded:
     """``rapid-embedded``: a plain program."""
 
+    @pytest.mark.slow
     async def test_two_embedded_agents_behave_as_the_benchmark_expects(self) -> None:
         peer = named("rapid-embedded")
         first, second = free_addresses(2)
@@ -200,6 +201,7 @@ class TestEmbedded:
         assert peer.gives_up == peer.name.startswith("rapid")
 
 
+@pytest.mark.slow
 def test_a_build_compiles_the_dependencies_too(tmp_path: Path) -> None:
     uncompiled = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPYCACHEPREFIX": str(tmp_path / "compiled")}
     command = named("rapid").build_command()

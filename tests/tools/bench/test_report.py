@@ -87,6 +87,7 @@ def test_the_report_names_the_machine_the_code_and_missing_runs(tmp_path: Path) 
     assert "<link" not in html
 
 
+@pytest.mark.slow
 def test_a_cold_bootstrap_has_a_table_and_figures_of_its_own(tmp_path: Path) -> None:
     with Store(tmp_path / "db") as store:
         session = store.session(ORIGIN)

@@ -17,6 +17,7 @@ from rapid._tools.bench.runs import load
 from rapid._tools.bench.simulated import EXPERIMENTS as SIMULATED
 from rapid._tools.bench.store import FAILED, INTERRUPTED, OK, RUNNING, Plan, Process, Store
 from rapid.cli import main
+from tests.support.markers import slow_except
 
 from .fakes import ORIGIN, RUN, environment, only
 
@@ -32,6 +33,7 @@ def test_the_help_names_every_experiment(command: str, capsys: pytest.CaptureFix
     assert all(f"\n  {name} " in told for name in EXPERIMENTS) or command == "report"
 
 
+@pytest.mark.verify
 @pytest.mark.timeout(180)
 def test_every_experiment_runs_in_small(tmp_path: Path) -> None:
     file = tmp_path / "db"
@@ -56,6 +58,7 @@ def test_every_experiment_runs_in_small(tmp_path: Path) -> None:
     assert [process.role for process in runs["churn"].members()] == ["founder", *["joiner"] * 3, "restarted"]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_a_cold_run_begins_before_its_processes_and_waits_for_none(tmp_path: Path) -> None:
     file = tmp_path / "db"
@@ -125,6 +128,7 @@ def runs_on(process: int) -> bool:
     return fields is not None and fields[0] not in "ZX"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_an_interrupted_run_is_stored_and_leaves_no_process(number: signal.Signals, tmp_path: Path) -> None:
     with idling(tmp_path / "db") as (bench, started):
@@ -139,6 +143,7 @@ def test_an_interrupted_run_is_stored_and_leaves_no_process(number: signal.Signa
     assert [process.views[-1][1] for process in run.members()] == [3, 3, 3]
 
 
+@pytest.mark.slow
 def test_a_killed_benchmark_leaves_no_process_and_a_file_that_can_be_read(tmp_path: Path) -> None:
     with idling(tmp_path / "db") as (bench, started):
         bench.kill()
@@ -149,7 +154,7 @@ def test_a_killed_benchmark_leaves_no_process_and_a_file_that_can_be_read(tmp_pa
     assert only(tmp_path / "db").outcome == RUNNING
 
 
-@pytest.mark.parametrize("name", SIMULATED)
+@pytest.mark.parametrize("name", slow_except(SIMULATED, "crash"))
 def test_simulated_runs_have_the_same_figures_as_real_ones(name: str, tmp_path: Path) -> None:
     options = {"settle": 1.0, "fraction": 0.1}
 

@@ -159,6 +159,7 @@ def test_each_variant_is_a_series_in_every_plot(store):
     assert all("k=15 (1 failed)" in plot.svg for plot in (distribution, sizes))
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "layout",

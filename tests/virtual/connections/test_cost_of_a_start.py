@@ -9,6 +9,7 @@ import pytest
 
 import rapid
 from rapid.testing import VirtualNetwork
+from tests.support.markers import SLOW
 from tests.virtual.connections.replicas import Replicas, count_connections
 
 FORMED_WITHIN = 5.0
@@ -91,16 +92,16 @@ def measure(set_up, size):
 @pytest.mark.parametrize(
     "set_up",
     [
-        one_seed,
-        three_running_seeds,
-        three_starting_seeds,
+        pytest.param(one_seed, marks=SLOW),
+        pytest.param(three_running_seeds, marks=SLOW),
+        pytest.param(three_starting_seeds, marks=SLOW),
         all_listed,
-        all_listed_without_an_election,
-        all_listed_and_the_first_starts_last,
-        witness,
-        directory,
-        scale_up,
-        restart_of_all,
+        pytest.param(all_listed_without_an_election, marks=SLOW),
+        pytest.param(all_listed_and_the_first_starts_last, marks=SLOW),
+        pytest.param(witness, marks=SLOW),
+        pytest.param(directory, marks=SLOW),
+        pytest.param(scale_up, marks=SLOW),
+        pytest.param(restart_of_all, marks=SLOW),
     ],
 )
 def test_a_member_needs_hardly_more_connections_in_a_cluster_of_twice_the_size(set_up):
@@ -109,6 +110,7 @@ def test_a_member_needs_hardly_more_connections_in_a_cluster_of_twice_the_size(s
     assert large <= min(1.3 * small, MOST)
 
 
+@pytest.mark.slow
 def test_members_that_await_their_witness_do_not_ask_one_keeper_after_another():
     async def main(network):
         replicas = Replicas(network, 30)

@@ -10,10 +10,13 @@ import pytest
 
 import rapid
 from rapid.testing import virtual
+from tests.support.markers import SLOW
 from tests.virtual.connections.service import Service, list_removed
 
 
-@pytest.mark.parametrize("whose", ["of one", "to one", "of all"])
+@pytest.mark.parametrize(
+    "whose", [pytest.param("of one", marks=SLOW), "to one", pytest.param("of all", marks=SLOW)]
+)
 @virtual(strict=True)
 async def test_nobody_is_removed_when_open_connections_die(network, whose) -> None:
     members = await (service := Service(network)).start(4)

@@ -9,6 +9,7 @@ import pytest
 from rapid.protocol.admission import cluster_name
 from rapid.protocol.recovery.rivals import Rivals
 from rapid.testing import VirtualNetwork, virtual
+from tests.support.markers import SLOW
 from tests.virtual.connections.replicas import Replicas
 
 SHORT, LONG = 5, 23
@@ -34,17 +35,19 @@ async def start_beside_a_deaf_founder(network):
     return bool(replicas.owners)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_the_others_work_beside_a_founder_that_accepts_no_connections(seed):
     assert VirtualNetwork(seed=seed).run(start_beside_a_deaf_founder)
 
 
+@pytest.mark.slow
 def test_work_is_delayed_if_a_founder_that_yields_restarts_the_embargo(monkeypatch):
     monkeypatch.setattr(Rivals, "_has_yielded", lambda self, theirs: False)
     assert not all(VirtualNetwork(seed=seed).run(start_beside_a_deaf_founder) for seed in range(2))
 
 
-@pytest.mark.parametrize("size", [SHORT, LONG])
+@pytest.mark.parametrize("size", [SHORT, pytest.param(LONG, marks=SLOW)])
 @pytest.mark.parametrize("can_send", [False, True], ids=["cannot send", "cannot receive"])
 @virtual
 async def test_the_others_work_beside_a_first_seed_that_is_cut_off_one_way(network, can_send, size):
@@ -56,6 +59,7 @@ async def test_the_others_work_beside_a_first_seed_that_is_cut_off_one_way(netwo
     await expect_one_owner(replicas, 8)
 
 
+@pytest.mark.slow
 @virtual
 async def test_another_member_takes_the_census_if_the_first_cannot_reach_a_replica(network):
     replicas = Replicas(network, LONG)
@@ -65,8 +69,8 @@ async def test_another_member_takes_the_census_if_the_first_cannot_reach_a_repli
     await expect_one_owner(replicas, 25)
 
 
-@pytest.mark.parametrize("size", [SHORT, LONG])
-@pytest.mark.parametrize("misnamed", [(0, 1), (-2, -1)], ids=["first", "last"])
+@pytest.mark.parametrize("size", [SHORT, pytest.param(LONG, marks=SLOW)])
+@pytest.mark.parametrize("misnamed", [(0, 1), pytest.param((-2, -1), marks=SLOW)], ids=["first", "last"])
 @virtual
 async def test_misnamed_replicas_that_were_never_in_a_cluster_block_nobody(network, misnamed, size):
     replicas = Replicas(network, size)
@@ -79,7 +83,7 @@ async def test_misnamed_replicas_that_were_never_in_a_cluster_block_nobody(netwo
     assert set(replicas.members) == set(right)
 
 
-@pytest.mark.parametrize("size", [SHORT, LONG])
+@pytest.mark.parametrize("size", [SHORT, pytest.param(LONG, marks=SLOW)])
 @virtual
 async def test_two_names_that_start_together_have_one_owner(network, size):
     replicas = Replicas(network, size)
@@ -106,7 +110,7 @@ async def rename_a_replica(network, size):
     return replicas.was_doubled
 
 
-@pytest.mark.parametrize("size", [SHORT, LONG])
+@pytest.mark.parametrize("size", [SHORT, pytest.param(LONG, marks=SLOW)])
 def test_a_renamed_replica_does_not_work_beside_a_running_cluster(size):
     assert not VirtualNetwork().run(lambda network: rename_a_replica(network, size))
 

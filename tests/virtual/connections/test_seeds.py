@@ -9,6 +9,7 @@ import pytest
 
 import rapid
 from rapid.testing import virtual
+from tests.support.markers import SLOW
 from tests.virtual.connections.service import Service
 
 
@@ -16,7 +17,9 @@ from tests.virtual.connections.service import Service
 @pytest.mark.parametrize("count", [2, 5])
 @pytest.mark.parametrize("in_turn", [False, True])
 @pytest.mark.parametrize("pause", [0, 8])
-@pytest.mark.parametrize("options", [{}, {"cluster_name": "shop"}, {"bootstrap_expect": 2}])
+@pytest.mark.parametrize(
+    "options", [{}, pytest.param({"cluster_name": "shop"}, marks=SLOW), {"bootstrap_expect": 2}]
+)
 @virtual(strict=True)
 async def test_replicas_behind_one_address_form_one_cluster(network, count, in_turn, pause, options) -> None:
     service, seed, addresses = Service(network), network.address(), [network.address() for _ in range(count)]
@@ -66,7 +69,9 @@ async def test_a_second_address_of_one_process_is_seldom_dialled_again(network) 
     assert not second.stats["balanced_addresses"]
 
 
-@pytest.mark.parametrize(("members", "joiners", "size"), [(1, 1, 1400), (2, 2, 1400), (1, 20, 8000)])
+@pytest.mark.parametrize(
+    ("members", "joiners", "size"), [(1, 1, 1400), (2, 2, 1400), pytest.param(1, 20, 8000, marks=SLOW)]
+)
 @virtual(strict=True)
 async def test_joiners_that_cannot_receive_the_view_stay_out(network, members, joiners, size) -> None:
     metadata = {"key": secrets.token_hex(800)}

@@ -15,6 +15,7 @@ STATED = 25
 """The manual's bound, in seconds."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("victim", "reject", "durable"), [(0, False, False), (1, True, False), (2, False, True)]
 )
@@ -34,6 +35,7 @@ async def test_a_member_that_cannot_connect_out_loses_its_work(network, victim, 
     assert list_removed(network) == {network.name(members[victim])}
 
 
+@pytest.mark.slow
 @virtual(strict=True)
 async def test_its_observers_need_no_work_of_their_own(network) -> None:
     await network.start(3)
@@ -78,6 +80,7 @@ async def test_a_member_that_cannot_ask_its_witness_loses_its_work(network) -> N
     await network.until(lambda: service.runs_on([a, b, c]))
 
 
+@pytest.mark.slow
 @virtual(strict=True)
 async def test_nobody_is_removed_while_no_member_gets_a_lease(network) -> None:
     addresses, service = [network.address() for _ in range(3)], Service(network)
@@ -98,6 +101,7 @@ async def test_nobody_is_removed_while_no_member_gets_a_lease(network) -> None:
     assert not list_removed(network)
 
 
+@pytest.mark.slow
 @virtual(strict=True)
 async def test_one_blocked_link_removes_nobody(network) -> None:
     members = await (service := Service(network)).start(3)
@@ -110,6 +114,7 @@ async def test_one_blocked_link_removes_nobody(network) -> None:
     assert not list_removed(network)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [7, 25])
 @virtual(strict=True)
 async def test_no_owner_is_removed_after_an_outage_of_the_whole_network(network, seconds) -> None:

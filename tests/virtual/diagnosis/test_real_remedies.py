@@ -36,6 +36,7 @@ async def read_findings(status, *arguments):
     return {one["code"]: one for one in (await status(*arguments, "--json"))[1]["findings"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", ["seat", "quorum_lost"])
 async def test_a_command_can_be_pasted(status, monkeypatch, tmp_path, code):
     monkeypatch.setattr("rapid._tools.agent.diagnosis.facts.RESTART", 0)
@@ -67,6 +68,7 @@ def test_a_peer_puts_no_shell_syntax_into_a_command():
     assert '"[::1]:1" --admin "http://[::1]:7480/"' in advise("http://[::1]:7480/", "[::1]:1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("odd", ["another secret", "no TLS", "a skipped step"])
 async def test_both_sides_print_that_their_tls_differs(status, monkeypatch, odd):
     old, new = secrets.token_hex(32), secrets.token_hex(32)
@@ -94,6 +96,7 @@ async def test_both_sides_print_that_their_tls_differs(status, monkeypatch, odd)
         assert (await status(b.endpoint))[0] == 0
 
 
+@pytest.mark.slow
 async def test_a_doubtful_secret_is_rotated_beside_tcp_probes(status, monkeypatch, tmp_path):
     old, new = "donotusethisdefaultvalueinrealdeployments", secrets.token_hex(32)
 

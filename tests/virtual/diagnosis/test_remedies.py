@@ -11,6 +11,7 @@ import pytest
 
 import rapid
 from rapid.testing import virtual
+from tests.support.markers import SLOW
 from tests.virtual.diagnosis.operator import Operator
 from tests.virtual.diagnosis.service import Service, idle, work
 from tests.virtual.lifecycles.deployment import Deployment
@@ -67,7 +68,9 @@ def keep_joining(network, address=None, **options):
 @pytest.mark.each_value
 @with_and_without_state
 @pytest.mark.parametrize("first_seed_survives", [False, True])
-@pytest.mark.parametrize("choice", ["start the missing", "force", "restart"])
+@pytest.mark.parametrize(
+    "choice", ["start the missing", pytest.param("force", marks=SLOW), pytest.param("restart", marks=SLOW)]
+)
 @virtual
 async def test_quorum_lost(network, tmp_path, durable, first_seed_survives, choice):
     service = await Service(network, 4, durable=durable).start(None)
@@ -86,6 +89,7 @@ async def test_quorum_lost(network, tmp_path, durable, first_seed_survives, choi
     await heals(network, finding, a)
 
 
+@pytest.mark.slow
 @virtual
 async def test_quorum_lost_after_only_one_voter_was_restarted(network):
     service = await Service(network, 3).start(None)
@@ -123,7 +127,7 @@ async def test_quorum_lost_where_no_voter_survives(network):
 
 @pytest.mark.each_value
 @with_and_without_state
-@pytest.mark.parametrize("size", [2, 3])
+@pytest.mark.parametrize("size", [2, pytest.param(3, marks=SLOW)])
 @virtual
 async def test_quorum_lost_while_the_voters_run(network, durable, size):
     a, *others = (await Service(network, size, durable=durable).start(None)).addresses
@@ -134,6 +138,7 @@ async def test_quorum_lost_while_the_voters_run(network, durable, size):
     await heals(network, finding, a, *others)
 
 
+@pytest.mark.slow
 @virtual
 async def test_quorum_lost_and_work_blocked_with_a_witness(network):
     service = Deployment(network)
@@ -168,7 +173,7 @@ async def test_an_unlisted_member_that_was_removed_is_sent_to_the_platform(netwo
 
 @pytest.mark.each_value
 @with_and_without_state
-@pytest.mark.parametrize("is_outranked", [False, True])
+@pytest.mark.parametrize("is_outranked", [False, pytest.param(True, marks=SLOW)])
 @virtual
 async def test_several_clusters(network, tmp_path, durable, is_outranked):
     one, two = Service(network, 3, durable=durable), Service(network, 2, durable=durable)
@@ -183,7 +188,7 @@ async def test_several_clusters(network, tmp_path, durable, is_outranked):
     await heals(network, finding, *one.addresses)
 
 
-@pytest.mark.parametrize("is_gone", [False, True])
+@pytest.mark.parametrize("is_gone", [pytest.param(False, marks=SLOW), True])
 @virtual
 async def test_not_a_member_without_the_first_seed(network, tmp_path, is_gone):
     service = Service(network, 3)
@@ -197,7 +202,7 @@ async def test_not_a_member_without_the_first_seed(network, tmp_path, is_gone):
 
 @pytest.mark.each_value
 @with_and_without_state
-@pytest.mark.parametrize("choice", ["force", "restart"])
+@pytest.mark.parametrize("choice", ["force", pytest.param("restart", marks=SLOW)])
 @virtual
 async def test_not_a_member_of_a_cluster_that_has_ended(network, tmp_path, durable, choice):
     service = await Service(network, 3, durable=durable).start(None)
@@ -252,6 +257,7 @@ async def test_no_answer_and_flapping(network, durable):
     await heals(network, finding, victim, pause=300)
 
 
+@pytest.mark.slow
 @virtual
 async def test_broken_link(network):
     a, b, c = (await Service(network, 3).start(work)).addresses
@@ -281,7 +287,7 @@ async def test_network_degraded(network):
     await heals(network, finding, addresses[0])
 
 
-@pytest.mark.parametrize("mistake", ["advertise", "cluster_name"])
+@pytest.mark.parametrize("mistake", [pytest.param("advertise", marks=SLOW), "cluster_name"])
 @virtual
 async def test_joiner_refused_and_wrong_address(network, mistake):
     service = await Service(network, 2).start(None)
@@ -308,6 +314,7 @@ async def test_joiner_refused_by_one_observer_names_the_others(network):
     await heals(network, finding, joiner)
 
 
+@pytest.mark.slow
 @pytest.mark.each_value
 @with_and_without_state
 @pytest.mark.parametrize("code", ["hung", "stuck_lock"])
@@ -333,6 +340,7 @@ async def test_a_restart_frees_the_lock(network, durable, code):
     await heals(network, finding, service.addresses[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("held", [0.0, 0.3])
 @virtual
 async def test_a_busy_lock_needs_no_remedy(network, held):

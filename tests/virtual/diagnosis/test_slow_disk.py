@@ -31,6 +31,7 @@ def list_reasons(network, event):
     return [one.fields["reason"] for one in network.events if one.event == event]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "slow", "write", "crashes", "harm"),
     [
@@ -73,6 +74,7 @@ async def test_an_earlier_slow_write_is_not_blamed_for_a_partition(network):
     assert "the network failed" in list_reasons(network, "evicted")[0]
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_default_lease_tolerates_the_fsync_of_the_manual(network):
     assert await count_harm(network, 3, fsync=0.05) == (0, 0)

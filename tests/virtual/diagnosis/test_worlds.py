@@ -4,10 +4,11 @@ import pytest
 
 from rapid._member.transport.reachability import Outages
 from rapid._tools.agent.diagnosis import connections
+from tests.support.markers import slow_except
 from tests.virtual.diagnosis import faulty, planned
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", slow_except(range(3), 2))
 def test_planned_steps_give_no_finding(seed):
     verdict = planned.run_seed(seed)
     assert (verdict.mistakes, verdict.printed, verdict.runs > 0) == ([], [], True)
@@ -24,6 +25,7 @@ def test_a_lasting_fault_is_named(kind):
     assert faulty.run_seed(faulty.KINDS.index(kind)).mistakes == []
 
 
+@pytest.mark.slow
 def test_a_planned_stop_that_is_taken_for_a_crash_is_caught(monkeypatch):
     monkeypatch.setattr(Outages, "take_stop", lambda *_: False)
     assert any(planned.run_seed(seed).mistakes for seed in range(2, 30, 3))

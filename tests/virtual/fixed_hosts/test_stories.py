@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.markers import slow_for
 from tests.virtual.fixed_hosts.stories import (
     FORCED,
     LAYOUTS,
@@ -40,7 +41,7 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("name", FAULTS)
+@pytest.mark.parametrize("name", slow_for(FAULTS, "a lone founder"))
 def test_a_fault_of_a_release_is_found_and_mended(name):
     story, before, outcome = FAULTS[name]
     assert story in stories(story.layout)

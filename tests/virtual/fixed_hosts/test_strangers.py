@@ -7,6 +7,7 @@ import pytest
 import rapid
 from rapid.protocol.recovery.rivals import Rivals
 from rapid.testing import VirtualNetwork
+from tests.support.markers import SLOW
 
 SHARDS = 4
 
@@ -66,18 +67,22 @@ async def end_the_meeting(network, sizes, ending):
     return own.works(), other.works()
 
 
-@pytest.mark.parametrize("sizes", [(3, 6), (6, 4)], ids=["outranked", "outranking"])
-@pytest.mark.parametrize("ending", ["stops, unlisted", "stays, unlisted", "is replaced"])
+@pytest.mark.parametrize("sizes", [(3, 6), pytest.param((6, 4), marks=SLOW)], ids=["outranked", "outranking"])
+@pytest.mark.parametrize(
+    "ending", [pytest.param("stops, unlisted", marks=SLOW), "stays, unlisted", "is replaced"]
+)
 def test_both_services_work_again_once_no_seed_links_them(sizes, ending):
     assert VirtualNetwork(seed=1).run(lambda network: end_the_meeting(network, sizes, ending)) == (True, True)
 
 
+@pytest.mark.slow
 def test_a_service_stays_stopped_if_contacts_outlast_their_seed(monkeypatch):
     monkeypatch.setattr(Rivals, "_misses_seed", lambda self, record: True)
     works = VirtualNetwork(seed=1).run(lambda network: end_the_meeting(network, (3, 6), "stops, unlisted"))
     assert works == (False, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sizes", [(4, 7), pytest.param((7, 5), marks=pytest.mark.verify)], ids=["outranked", "outranking"]
 )
@@ -96,6 +101,7 @@ def test_a_restarted_replica_does_not_follow_a_contact_into_the_other_service(si
     VirtualNetwork(seed=1).run(main)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sizes", [(3, 6), pytest.param((6, 4), marks=pytest.mark.verify)], ids=["outranked", "outranking"]
 )

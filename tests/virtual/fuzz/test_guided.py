@@ -20,6 +20,7 @@ def test_the_fuzzers_first_inputs_have_a_message_of_every_type() -> None:
         targets.codec(one)
 
 
+@pytest.mark.slow
 def test_the_fuzzers_first_scripts_run_without_a_failure() -> None:
     scripts = seeds.node()
     assert len(scripts) > 10
@@ -37,6 +38,7 @@ def test_an_input_can_be_replayed(target: str, tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["codec", "node"])
 def test_without_a_fuzzer_inputs_are_drawn_at_random(
     target: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -49,6 +51,7 @@ def test_without_a_fuzzer_inputs_are_drawn_at_random(
     assert "none that broke anything" in said
 
 
+@pytest.mark.verify
 def test_without_a_fuzzer_a_failing_input_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def breaks(data: bytes) -> None:
         assert not data

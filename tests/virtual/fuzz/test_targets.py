@@ -92,12 +92,14 @@ def test_arbitrary_messages_are_decoded_or_rejected(data: bytes) -> None:
     targets.codec(data)
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(scripts)
 def test_a_member_survives_any_sequence_of_valid_messages(script: bytes) -> None:
     targets.node(script)
 
 
+@pytest.mark.slow
 @settings(max_examples=20)
 @given(damaged(scripts))
 @example(b"")

@@ -2,16 +2,18 @@
 
 import pytest
 
+from tests.support.markers import SLOW, slow_except
+
 from . import events
 from .world import run_lifecycle
 
 
-@pytest.mark.parametrize("seed", range(len(events.ALL)))
+@pytest.mark.parametrize("seed", slow_except(range(len(events.ALL)), 2, 7, 8, 9))
 def test_two_replicas_heal_with_the_recipe(seed):
     run_lifecycle(seed, replicas=2)
 
 
-@pytest.mark.parametrize("seed", [0, 1, 3])
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=SLOW), 3])
 def test_one_replica_heals_with_default_settings(seed):
     run_lifecycle(seed, witness=False, replicas=1)
 

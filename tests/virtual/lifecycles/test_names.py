@@ -132,6 +132,7 @@ async def test_a_witness_prolongs_only_the_default_timeout(network, given, secon
     assert network.now == pytest.approx(seconds, abs=1)
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_member_warns_when_its_cache_lags_behind_that_of_a_joiner(network):
     service = SeparateCaches(network)

@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 
+from tests.support.markers import slow_except
 from tests.virtual.worlds.__main__ import main, replay
 from tests.virtual.worlds.kinds import KINDS, Result
 from tests.virtual.worlds.plan import draw_plan
@@ -18,7 +19,7 @@ BUDGET = 40
 """Worlds in which a planted bug must show."""
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", slow_except(range(30), 2, 21, 24))
 def test_a_world_keeps_all_promises(seed) -> None:
     outcome = run_seed(seed)
     assert not outcome.violations, (
@@ -26,6 +27,7 @@ def test_a_world_keeps_all_promises(seed) -> None:
     )
 
 
+@pytest.mark.verify
 def test_worlds_repeat_in_another_process() -> None:
     digests = {seed: run_seed(seed).digest for seed in range(30, 34)}
     assert replay(digests | {34: digests[30]}) == [34]
@@ -38,6 +40,7 @@ def test_a_large_batch_fails_if_its_worlds_test_nothing(monkeypatch, capsys) -> 
     assert "no world had: states moved" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "planted",
     [pytest.param(one, marks=[pytest.mark.verify] * one.is_rare) for one in PLANTED],
@@ -54,5 +57,6 @@ def test_a_planted_bug_breaks_its_promise(planted) -> None:
     raise AssertionError(f"{planted.bug.__name__} survived {BUDGET} worlds")
 
 
+@pytest.mark.slow
 def test_voters_that_resume_beside_a_cluster_of_their_own_size_join_it():
     assert not run_seed(301802).violations

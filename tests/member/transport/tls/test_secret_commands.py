@@ -136,7 +136,6 @@ async def test_a_variable_is_rotated_by_rolling_restarts(programs):
     assert not [program for program in programs if "quorum lost" in program.output]
 
 
-@pytest.mark.verify
 @pytest.mark.linux
 async def test_no_process_of_rapid_run_has_the_secret_in_its_arguments(programs):
     command = ["run", "--name=job", "--listen=127.0.0.1:0", "--settings=local", "--", "sleep", "60"]

@@ -30,6 +30,7 @@ def alive(*members):
     return [start for member in members for start in started(member) if is_running(start[0])]
 
 
+@pytest.mark.slow
 async def test_signals_and_the_exit_status_pass_through(programs):
     member = run(programs, SERVICE)
     [[pid, token]] = await until(lambda: started(member), programs.describe)

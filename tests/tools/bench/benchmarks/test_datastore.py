@@ -115,6 +115,7 @@ class TestFigure:
         assert found["serialiser_changes"] == 2
         assert found["longest_gap_seconds"] == found["gap_seconds"] == pytest.approx(2.0)
 
+    @pytest.mark.slow
     def test_the_figure_has_a_panel_for_each_system(self, tmp_path: Path) -> None:
         plot_datastore([a_run("rapid"), a_run("heartbeats")], tmp_path)
         assert (tmp_path / "figure.svg").read_text().count("seconds since the black hole") == 2

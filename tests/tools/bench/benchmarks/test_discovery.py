@@ -52,6 +52,7 @@ class TestFigure:
         assert [percentile(values, percent) for percent in (1, 50, 99, 99.9, 100)] == [1, 50, 99, 100, 100]
         assert percentile([], 50) == 0
 
+    @pytest.mark.slow
     def test_the_figure_has_a_panel_for_each_system(self, tmp_path: Path) -> None:
         plot_discovery([a_run("rapid"), a_run("memberlist")], tmp_path)
         assert (tmp_path / "figure.svg").read_text().count("seconds since the failure") == 2
@@ -79,6 +80,7 @@ def test_a_missing_nginx_ends_the_benchmark_with_a_message(
     assert "there is no command nginx" in capsys.readouterr().err
 
 
+@pytest.mark.verify
 @needs_nginx
 @pytest.mark.timeout(180)
 def test_a_small_run_of_the_benchmark_writes_results_and_a_figure(tmp_path, monkeypatch) -> None:

@@ -92,6 +92,7 @@ def a_run(system: str) -> dict[str, Any]:
     return {"system": system, "packets": 7.0, "faults": {"stop": [100.0, 115.0]}, "work": work}
 
 
+@pytest.mark.slow
 def test_a_fault_is_summarized_by_the_seconds_with_two_workers_and_with_none(tmp_path: Path) -> None:
     found = summarize_fault(a_run("plain"), "stop")
     assert found == {"nobody_seconds": 4, "two_seconds": 1, "packets_per_second": 7}

@@ -15,6 +15,7 @@ def lines_of(*command: str) -> list[str]:
     return run.stdout.splitlines()
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_the_benchmark_without_the_library_measures_both_paces() -> None:
     lines = lines_of("benchmarks.floor", "--nodes", "3", "--runs", "1", "--settle", "0", "--window", "1")

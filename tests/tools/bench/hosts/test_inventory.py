@@ -23,6 +23,7 @@ def read(folder, name, content):
     return [login.name for login in read_inventory(folder / name.partition("/")[0])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "content"),
     [
@@ -45,7 +46,12 @@ def test_forms_that_ansible_reads(name, content, tmp_path):
 @pytest.mark.parametrize(
     ("name", "content", "cause"),
     [
-        ("hosts.yml", "all:\n  hosts:\n    one:\n    one:\n", "duplicate mapping key 'one'"),
+        pytest.param(
+            "hosts.yml",
+            "all:\n  hosts:\n    one:\n    one:\n",
+            "duplicate mapping key 'one'",
+            marks=pytest.mark.slow,
+        ),
         ("hosts.yml", "all:\n  hosts:\n    one:\n  host:\n    two:\n", r"unexpected key \(host\)"),
         pytest.param("hosts.yml", "", "empty", marks=SLOW),
         pytest.param("hosts.yml", "all:\n  hosts:\n\tone:\n", "(?s)Tabs.*hosts.yml:3", marks=SLOW),

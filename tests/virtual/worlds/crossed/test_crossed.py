@@ -9,11 +9,14 @@ from rapid._features.work.guard import Guard
 from rapid._features.work.leftovers import Leftovers
 from rapid._features.work.task_reporter import TaskReporter
 from rapid.protocol.lease import ownership
+from tests.support.markers import slow_except
 from tests.virtual.worlds import planted
 from tests.virtual.worlds.crossed.run import run_seed
 
 
-@pytest.mark.parametrize("seed", [*range(4), 305])  # in 305, a member can open no connections
+@pytest.mark.parametrize(
+    "seed", slow_except([*range(4), 305], 2, 3)
+)  # in 305, a member can open no connections
 def test_a_crossed_world_keeps_all_promises(seed) -> None:
     outcome = run_seed(seed)
     hint = f"python -m tests.virtual.worlds --crossed --timeline --seeds {seed}"

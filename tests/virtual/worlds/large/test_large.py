@@ -5,13 +5,17 @@ import pytest
 from rapid.protocol.epoch import convergecast
 from rapid.protocol.lease import own_lease
 from rapid.protocol.messages import Decided, GossipBatch
+from tests.support.markers import SLOW
 from tests.virtual.worlds.kinds import Result
 from tests.virtual.worlds.large import events
 from tests.virtual.worlds.large.fleet import REGIONS, Fleet
 from tests.virtual.worlds.large.run import Episode, check_episode, run_seed
 
 
-@pytest.mark.parametrize("seed", [1, 3, 7, pytest.param(10, marks=pytest.mark.verify)])
+@pytest.mark.parametrize(
+    "seed",
+    [pytest.param(1, marks=SLOW), 3, pytest.param(7, marks=SLOW), pytest.param(10, marks=pytest.mark.verify)],
+)
 def test_a_world_keeps_all_promises(seed):
     assert not run_seed(seed).problems, (
         f"to see it: python -m tests.virtual.worlds large --timeline --seeds {seed}"
@@ -23,6 +27,7 @@ def list_problems(fleet, episode):
     return list(result.problems)
 
 
+@pytest.mark.slow
 def test_the_check_finds_an_owner_that_renews_too_late(monkeypatch):
     assert not list_problems(Fleet(1, 22, REGIONS), Episode(events.pause_owners))
     monkeypatch.setattr(own_lease, "SHORTEST_REST", own_lease.LONGEST_REST)
@@ -36,6 +41,7 @@ def count_messages_of_a_change_between_regions():
     return sum(sent) / 40
 
 
+@pytest.mark.slow
 def test_a_change_between_regions_needs_no_flood(monkeypatch):
     assert count_messages_of_a_change_between_regions() < 10
     monkeypatch.setattr(convergecast, "STALL", 0.01)
@@ -66,6 +72,7 @@ def measure_spare_in_an_update_after_the_loss_of_a_region():
     return min(fleet.measure_spare().values())
 
 
+@pytest.mark.slow
 def test_leases_outlast_a_change_that_begins_before_the_loss_of_a_region_is_detected(monkeypatch):
     assert measure_spare_in_an_update_after_the_loss_of_a_region() > 0
     monkeypatch.setattr(convergecast.Convergecast, "on_voters_silent", lambda *_: None)
