@@ -1,19 +1,18 @@
-"""Each module of 0.7.0 is found at the path that it had there. Every case needs a fresh interpreter."""
+"""A package that has moved since 0.7.0 is found at its former path. Every case needs a fresh interpreter."""
 
 from pathlib import Path
 
 import pytest
 
-from tests.support.processes import run_python
-
-MODULES = Path(__file__).with_name("modules-0.7.0.txt")
+from rapid._deprecated.moved import HOMES
+from tests.support.processes import ROOT, run_python
 
 IMPORT_ALL = """
 import importlib, operator, pathlib, sys
 import rapid
 
 imported = 0
-for name in pathlib.Path(sys.argv[1]).read_text().split():
+for name in sys.argv[1:]:
     try:
         module = importlib.import_module(name)
     except ImportError as error:
@@ -24,10 +23,8 @@ for name in pathlib.Path(sys.argv[1]).read_text().split():
     assert module is sys.modules[name] is sys.modules[module.__name__], name
     assert module.__spec__.name == module.__name__, name
     assert operator.attrgetter(name.removeprefix("rapid."))(rapid) is module, name
-    assert name == "rapid.standing" or module.__file__, name
-    if name != "rapid.standing":
-        path = pathlib.Path(module.__file__).relative_to(pathlib.Path(rapid.__file__).parents[1])
-        assert ".".join(path.with_suffix("").parts).removesuffix(".__init__") == module.__name__, name
+    path = pathlib.Path(module.__file__).relative_to(pathlib.Path(rapid.__file__).parents[1])
+    assert ".".join(path.with_suffix("").parts).removesuffix(".__init__") == module.__name__, name
 print(imported)
 """
 
@@ -38,8 +35,18 @@ def run_strictly(program, *arguments):
     return done.stdout
 
 
+def list_former_paths():
+    """Derive the paths from the present modules, because a private module may be renamed or removed."""
+    for former, present in HOMES.items():
+        yield f"rapid.{former}"
+        folder = ROOT.joinpath(*present.split("."))
+        for file in sorted(folder.rglob("[!_]*.py")):
+            yield ".".join(["rapid", former, *file.relative_to(folder).with_suffix("").parts])
+
+
 def test_each_path_gives_the_one_present_module_without_a_warning():
-    assert int(run_strictly(IMPORT_ALL, str(MODULES))) > 0.9 * len(MODULES.read_text().split())
+    paths = list(list_former_paths())
+    assert int(run_strictly(IMPORT_ALL, *paths)) > 0.9 * len(paths)
 
 
 @pytest.mark.parametrize(

@@ -3,8 +3,8 @@
 When a test here fails, restore the name. Never edit a file in ``recorded/``.
 """
 
+import argparse
 import inspect
-import json
 import pkgutil
 import warnings
 from contextlib import ExitStack
@@ -19,14 +19,10 @@ from rapid._tools.agent import agent_config
 from rapid.integrations import fastapi, prometheus
 from tests.support.requirements import require
 
-from .records import find_records
+from .records import find_additions, read_surfaces
 from .surface import declared, python, running
 
-RELEASES = {
-    release: json.loads(file.read_text())
-    for release, file in find_records("surface.json").items()
-    if release != "0.0.1"  # test_deprecated.py holds that one
-}
+RELEASES = read_surfaces()
 RECORDED = RELEASES["0.1.0"]
 OBSERVERS = declared.KINDS | running.KINDS
 SLOW = ("locks and schedules", "studies")
@@ -86,7 +82,7 @@ def test_a_cluster_takes_each_argument_of_the_release(path, tmp_path):
         "announce_age": True,
         "share_gil": False,
     }
-    signatures = [python.parse(surface["signatures"][path]) for surface in RELEASES.values()]
+    signatures = [python.parse(each) for one in RELEASES.values() if (each := one["signatures"].get(path))]
     assert {"listen", *arguments} == {name for each in signatures for name in each.parameters}
     assert pkgutil.resolve_name(path)(listen="127.0.0.1:0", **arguments).settings == arguments["settings"]
 
@@ -97,6 +93,17 @@ def test_a_cluster_takes_each_argument_of_the_release(path, tmp_path):
 def test_nothing_is_lost_of(kind):
     assert recorded(kind)
     assert lost(kind) == []
+
+
+def test_each_record_holds_only_what_its_release_added():
+    surfaces = list(RELEASES.values())
+    assert [find_additions(one, surfaces[:at]) for at, one in enumerate(surfaces)] == surfaces
+
+
+def test_new_lines_and_changed_signatures_are_additions():
+    old = {"commands": ["a"], "counters": ["c"], "signatures": {"f": "x", "g": "x"}}
+    new = {"commands": {"a", "b"}, "counters": {"c"}, "signatures": {"f": "x", "g": "x, y=..."}}
+    assert find_additions(new, [old]) == {"commands": ["b"], "signatures": {"g": "x, y=..."}}
 
 
 # each check can fail
@@ -149,6 +156,18 @@ def test_a_lost_command_or_flag_is_found(drop, monkeypatch):
     drop(cli.COMMANDS, "leave")
     monkeypatch.setattr("rapid.cli.certs.configure", lambda parser: None)
     assert {"rapid leave", "rapid certs --days VALUE"} <= set(lost("commands"))
+
+
+def test_a_lost_flag_of_a_subcommand_is_found(monkeypatch):
+    add = argparse.ArgumentParser.add_argument
+
+    def rename(parser, *flags, **options):
+        return add(
+            parser, *(f"{one}-2" if one in ("--runs", "--per-core") else one for one in flags), **options
+        )
+
+    monkeypatch.setattr(argparse.ArgumentParser, "add_argument", rename)
+    assert {"rapid bench run --runs VALUE", "rapid simulate load --per-core VALUE"} <= set(lost("commands"))
 
 
 def test_a_lost_configuration_key_or_variable_is_found(drop):

@@ -1,4 +1,4 @@
-"""Write the surface of the imported ``rapid`` into the JSON file that the argument names."""
+"""Write what the imported ``rapid`` adds to the surface of the earlier releases into the named JSON file."""
 
 import json
 import sys
@@ -9,6 +9,7 @@ if __name__ == "__main__":
 
     # after the release is imported: only the observers come from this checkout
     sys.path.insert(0, str(Path(__file__).parents[3]))
+    from tests.release.records import find_additions, read_surfaces
     from tests.release.surface import declared, python, running
 
     print("recording", Path(rapid.__file__).parent)
@@ -16,6 +17,7 @@ if __name__ == "__main__":
         "python": python.names(),
         **{kind: observe() for kind, observe in declared.KINDS.items()},
         **{kind: observe() for kind, observe in running.KINDS.items()},
+        "signatures": python.signatures(),
     }
-    recorded = {kind: sorted(lines) for kind, lines in found.items()} | {"signatures": python.signatures()}
-    Path(sys.argv[1]).write_text(json.dumps(recorded, indent=0) + "\n")
+    earlier = [surface for release, surface in read_surfaces().items() if release != rapid.__version__]
+    Path(sys.argv[1]).write_text(json.dumps(find_additions(found, earlier), indent=0) + "\n")
