@@ -56,16 +56,6 @@ def idle(of_item: Iterable[Interval], since: float, until: float) -> list[float]
     return [*found, until - reached] if until > reached else found
 
 
-def handovers(entries: Iterable[Entry]) -> list[tuple[float, float]]:
-    """Return the start of each new term and the end of the item's previous work, ordered by the start."""
-    found, last = [], dict[str, float]()
-    for at, item, event, _ in sorted(entries):
-        if event == BEGIN and item in last:
-            found.append((at, last[item]))
-        last[item] = at
-    return found
-
-
 def overlaps(entries: Sequence[Entry]) -> dict[str, float]:
     """Return the seconds of overlapping work for each item that had any."""
     found = {item: overlap(of_item) for item, of_item in intervals(entries).items()}

@@ -291,18 +291,6 @@ def exclusive(results: Results) -> Table:
     return table
 
 
-def directory(results: Results) -> Table:
-    """Return the waits for exclusive work among workers that share a directory."""
-    runs = results.where(experiment="directory", system="rapid")
-    names = {"lock": "a lock", "singleton": "an exclusive singleton"}
-    columns = {
-        "from the first view to the first owner, s": "first_seconds",
-        "from a kill to the next owner, s": "failover_seconds",
-    }
-    rows = {names[kind]: each for kind, each in split(runs, "{variant}").items()}
-    return tabulate("Workers that share a directory", "", rows, columns)
-
-
 def busy(results: Results) -> Table:
     """Return the removals and interruptions under each load."""
     rows = {}
@@ -328,13 +316,6 @@ def calls(results: Results) -> Table:
     rows = {_CALLERS.get(system, system): runs for system, runs in found.items()}
     columns = {"median latency, ms": "median_ms", "calls per second, 64 in flight": "per_second"}
     return tabulate("Calls", "", rows, columns)
-
-
-def hand_off(results: Results) -> Table:
-    """Return the longest call around a move of a shard."""
-    rows = split(results.where(experiment="hand-off"), "{nodes}")
-    columns = {"state, MB": "state_mb", "moves": "count", "median, ms": "median_ms", "p95, ms": "p95_ms"}
-    return tabulate("Hand-off", "members", rows, columns)
 
 
 def publish(results: Results) -> Table:
@@ -424,11 +405,9 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "stability": stability,
     "noise": noise,
     "exclusive": exclusive,
-    "directory": directory,
     "busy": busy,
     "throughput": throughput,
     "calls": calls,
-    "hand-off": hand_off,
     "publish": publish,
     "locks": locks,
     "placement": placement,

@@ -315,13 +315,6 @@ def _calls(setup: Setup, number: int) -> Batches:
     yield [Step(f"latency-{number}", (str(python), *command), 15)], 1
 
 
-def _hand_off(setup: Setup, number: int) -> Batches:
-    cases = [(3, 2)] if setup.scale.is_small else [(4, 20), (30, 20)]
-    for members, moves in cases:
-        command = _python("benchmarks.calls.moving", f"--settle=0.5 --{members=} --{moves=}")
-        yield [Step(f"moving-{members}-{number}", command, 12 + members * 2 / 3)], 1
-
-
 def _publish(setup: Setup, number: int) -> Batches:
     options = "--rounds=1" + " --listeners=2 --paced=20 --burst=100" * setup.scale.is_small
     if shutil.which("redis-server") and find_spec("redis"):
@@ -333,10 +326,6 @@ def _locks(setup: Setup, number: int) -> Batches:
     options = "--systems rapid" + " zookeeper" * bool(has_zookeeper) + " --names=0"
     options += " --seconds=0.2" if setup.scale.is_small else " --seconds=5"
     yield [Step(f"locks-{number}", _python("benchmarks.locks", options), 55)], 1
-
-
-def _directory(setup: Setup, number: int) -> Batches:
-    yield [Step(f"directory-{number}", _python("benchmarks.directory", "--rounds=1"), 30)], 1
 
 
 def _busy(setup: Setup, number: int) -> Batches:
@@ -364,10 +353,7 @@ def _torchrun(setup: Setup, number: int) -> Batches:
 
 def _details(setup: Setup, number: int) -> Batches:
     for module, options, small, seconds in (
-        ("floor", "--runs=1", "--nodes=3 --runs=1 --settle=0 --window=1", 40),
-        ("exclusive.changes", "--turns=8", "--members=4 --shards=8 --turns=2", 90),
         ("exclusive.many_shards", "", "100", 90),
-        ("calls.saturation", "", "--seconds=8 --callers=1", 310),
         ("cuts", "", "--sizes=100 --joiners=20 --rounds=1", 60),
         ("locks", "--systems=rapid --seconds=1", "--systems=rapid --seconds=0.1 --names=100", 240),
     ):
@@ -488,10 +474,8 @@ PARTS = {
     "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),
     "calls": Part("latency and throughput of calls", _calls),
-    "hand-off": Part("the longest call while a shard moves", _hand_off),
     "publish": Part("messages to all members, beside Redis; needs redis-server", _publish),
     "locks": Part("locks, beside ZooKeeper's where it is installed", _locks),
-    "directory": Part("the first and the next owner among workers that share a directory", _directory),
     "busy": Part("removals and interruptions under a saturated application", _busy),
     "throughput": Part("the work of such an application, with and without a member", _throughput, False),
     "torchrun": Part("elastic training beside c10d; needs root and PyTorch", _torchrun),
@@ -499,7 +483,7 @@ PARTS = {
     "discovery": Part("the paper's service discovery with nginx", _discovery),
     "datastore": Part("the paper's transaction platform; needs root", _datastore),
     "exclusive": Part("exclusive work under faults; needs root", _exclusive),
-    "details": Part("gRPC alone, many shards, large cuts, and memory under floods", _details, repeats=False),
+    "details": Part("many shards, large cuts, and the memory of many locks", _details, repeats=False),
     "simulated": Part("the paper's experiments at its sizes, simulated", _simulated, False, True),
     "studies": Part("conflicting proposals, the spectrum and costs, simulated", _studies, False, True),
     "growth": Part("bootstrap and crash up to 10,000 members, simulated", _growth, False, True),

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from benchmarks.exclusive import faults
 from benchmarks.exclusive.figures import plot_faults, summarize_fault
-from benchmarks.exclusive.intervals import PAUSE, Interval, handovers, idle, intervals, overlap, overlaps
+from benchmarks.exclusive.intervals import PAUSE, Interval, idle, intervals, overlap, overlaps
 from benchmarks.exclusive.record import BEGIN, END, STEP, Entry, Reader, Writer
 
 INSTANTS = range(31)
@@ -66,11 +66,6 @@ def test_idle_times_are_the_instants_at_which_nobody_works(spans: list[Interval]
     since, until = 5, 25
     nobody = [not any(begin <= at < end for begin, end, _ in spans) for at in range(since, until)]
     assert sum(idle(spans, since, until)) == sum(nobody)
-
-
-def test_a_handover_lasts_from_the_last_entry_to_the_next_beginning() -> None:
-    entries = [*work(1, 0.0, 0.25, 9.0), *work(2, 9.5, 9.75), *work(3, 1.0, 2.0, item="y")]
-    assert handovers(entries) == [(9.5, 9.0)]
 
 
 def test_a_reader_knows_who_is_at_work(tmp_path: Path) -> None:
