@@ -2,7 +2,8 @@
 # Another interpreter: make test PYTHON=python3.13. That makes $(VENV) anew, and later targets keep using it.
 
 PYTHON ?= python3
-VENV ?= .venv
+# not from the environment, or `make clean` could delete that of another project
+VENV = .venv
 PYTEST_FLAGS ?=
 # processes that share the tests; four keep two cores busy, since many tests wait. 0: all in one, for a debugger
 WORKERS ?= 4

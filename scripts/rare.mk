@@ -1,17 +1,15 @@
 # The long checks, the benchmarks and the release. The Makefile includes this file; `make help-rare` lists its targets.
 
-# Other tools export some of these names with another meaning, and the default replaces such a value.
+# Other tools export some of these names with another meaning. Only the command line overrides a plain `=`.
 
 # for `make paper`: the hosts that run the clusters, and the parts to run; this machine and all parts by default
 INVENTORY ?=
 PARTS ?=
 # seconds for the long checks: first the tests marked so, then random worlds for what is left
 BUDGET ?= 7200
-# not the addresses of a cluster's seeds
-SEEDS := $(or $(if $(findstring :,$(SEEDS))$(findstring .,$(SEEDS)),,$(SEEDS)),0-999999)
+SEEDS = 0-999999
 # for `make worlds`: which random worlds, how many, and the seed of the first
-# not the path of the program kind
-KIND := $(or $(if $(findstring /,$(KIND)),,$(KIND)),members)
+KIND = members
 WORLDS ?= 1000
 FIRST_SEED ?= 0
 WORLD_SEEDS = --seeds $(FIRST_SEED)-$(shell expr $(FIRST_SEED) + $(WORLDS) - 1)
@@ -20,8 +18,7 @@ RUN_WORLDS = $(BIN)/python -m tests.virtual.worlds $(WORLD_SEEDS) --jobs $(JOBS)
 FUZZ ?= 60
 # what to mutate: files or folders of rapid/; all modules of scripts/mutation/scopes.toml by default
 MUTANTS ?=
-# not node-gyp's JOBS=max
-JOBS := $(or $(filter-out max MAX,$(JOBS)),2)
+JOBS = 2
 
 # what an interpreter could do otherwise: values, threads, forks and ends; of the protocol a sample is enough
 OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/detection/test_cut_detector.py \
@@ -35,11 +32,9 @@ OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/d
 
 # where the servers for `make kubernetes`, `make prometheus` and `make many-hosts` are installed
 SERVERS ?= build/servers
-CONDA_ON_PATH = $(firstword $(shell command -v micromamba; command -v mamba; command -v conda; true))
-# a program, not the folder that GitHub's runners name
-CONDA := $(or $(if $(wildcard $(firstword $(CONDA))/.),,$(CONDA)),$(CONDA_ON_PATH))
-# a version on conda-forge, not a tag such as v1.30
-KUBERNETES_VERSION := $(or $(filter-out v%,$(KUBERNETES_VERSION)),1.34.3)
+CONDA := $(firstword $(shell command -v micromamba; command -v mamba; command -v conda; true))
+# a version on conda-forge
+KUBERNETES_VERSION = 1.34.3
 KUBERNETES := $(abspath $(SERVERS))/kubernetes-$(KUBERNETES_VERSION)
 PROMETHEUS := $(abspath $(SERVERS))/prometheus
 PYTORCH := $(abspath $(SERVERS))/pytorch

@@ -147,25 +147,10 @@ def read_variable(name, *arguments, **variables):
     return subprocess.check_output(command, input=rule, cwd=ROOT, env=variables, text=True, timeout=60)
 
 
-@pytest.mark.parametrize(
-    ("name", "foreign", "ours"),
-    [
-        ("CONDA", "/usr", "/bin/sh"),
-        ("CONDA", "/usr/", "other-conda"),
-        ("KUBERNETES_VERSION", "v1.30", "1.33.1"),
-        ("JOBS", "max", "77"),
-        ("KIND", "/usr/local/bin/kind", "crossed"),
-        ("SEEDS", "127.0.0.1,127.0.0.2", "17-19"),
-        ("SEEDS", "localhost:7400", "17"),
-    ],
-)
-def test_a_variable_of_another_tool_is_ignored_and_ours_is_used(name, foreign, ours):
-    assert read_variable(name, **{name: foreign}) == read_variable(name)
-    assert read_variable(name, f"{name}={ours}") == read_variable(name, **{name: ours}) == ours
-
-
-def test_a_colour_of_the_shell_is_no_option_of_venv():
-    assert read_variable("CLEAR", CLEAR="\033[0m") == ""
+@pytest.mark.parametrize("name", ["CLEAR", "CONDA", "JOBS", "KIND", "KUBERNETES_VERSION", "SEEDS", "VENV"])
+def test_a_name_that_other_tools_export_counts_only_on_the_command_line(name):
+    assert read_variable(name, **{name: "foreign"}) == read_variable(name)
+    assert read_variable(name, f"{name}=ours") == "ours"
 
 
 def test_the_help_fits_a_screen_and_leads_to_every_other_target():
