@@ -3,45 +3,9 @@
 from __future__ import annotations
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.messages import Admitted, Cuts, Decided, GossipBatch, Message, ObserveRequest, Snapshot
-from rapid.protocol.node import Node
+from rapid.protocol.messages import Cuts, Decided, GossipBatch, Message, ObserveRequest, Snapshot
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
-
-
-class Unaware:
-    """Five of whom the last, the ``relayed``, was let in and does not know it yet: its snapshot is held
-    up."""
-
-    def __init__(self) -> None:
-        self.stage = ScriptedNetwork()
-        self.nodes = self.stage.form(4)
-        self.held: list[tuple[Endpoint, Message]] = []
-        self.told: list[tuple[Endpoint, Message]] = []
-        """All else that the guest was sent of the view that it is in."""
-        self.stage.script = self._script
-        self.relayed = self.stage.add(8, 0)
-        assert self.stage.until(lambda: agree(self.nodes, 5) and bool(self.held))
-
-    def joiner(self) -> Node:
-        """One that has the guest among its observers, on rings that it cannot do without."""
-        known = view(self.nodes[0])
-        number = next(n for n in range(20, 99) if 2 <= known.subjects(at(n)).count(at(8)) <= 6)
-        return self.stage.add(number, 0)
-
-    def enlighten(self) -> None:
-        self.stage.script = lambda source, to, message: message
-        for source, message in self.held:
-            self.stage.deliver(source, at(8), message)
-
-    def _script(self, source: Endpoint, to: Endpoint, message: Message) -> Message | None:
-        if to == at(8):
-            if isinstance(message, Snapshot | Admitted):
-                self.held.append((source, message))
-                return None
-            if isinstance(message, GossipBatch | ObserveRequest):
-                self.told.append((source, message))
-        return message
 
 
 def test_an_observer_that_installs_the_view_late_still_reports_the_joiner() -> None:
