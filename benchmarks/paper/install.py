@@ -39,6 +39,7 @@ _WITH_PEERS = {
     "stability",
     "noise",
     "cold",
+    "life",
     "calls",
     "locks",
     "discovery",

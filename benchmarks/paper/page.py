@@ -7,8 +7,8 @@ from dataclasses import replace
 from statistics import median
 
 from benchmarks.exclusive.figures import NAMES
-from benchmarks.paper.plan import IN_TURN, OURS, RECOMMENDED, RELEASES, VOTERS
-from benchmarks.paper.results import Results, label
+from benchmarks.paper.plan import IN_TURN, OURS, RECOMMENDED, RELEASES, VOTERS, WORKLOADS
+from benchmarks.paper.results import STEP, Results, label
 from benchmarks.paper.tables import Entry, Figure, Table
 from benchmarks.torchrun.scenarios import SCENARIOS
 from rapid._tools.bench.ratio import estimate_ratio
@@ -52,6 +52,12 @@ _LOADS = {
     "threads": "40 computing threads",
     "fastapi": "FastAPI, with 40 clients on a slow `def` route",
     "json": "`json.loads` of 20 MB, again and again",
+}
+_LIFE_COSTS = {
+    "calm after, s": "calm_seconds",
+    "CPU s": "cpu_seconds",
+    "connections": "connections",
+    "shards stopped": "shards_stopped",
 }
 _CALLERS = {"rapid": "`block.call`", "grpc": "a bare `grpc.aio` unary call"}
 
@@ -278,6 +284,33 @@ def noise(results: Results) -> Table:
     return table
 
 
+def life(results: Results) -> Table:
+    """Return the duration and the costs of each phase of a service, and the other systems' time and CPU."""
+    runs = Results([entry for entry in results.of("life").entries if entry.run.experiment != STEP])
+    others = [system for system in runs.distinct("system") if system != "rapid"]
+    theirs = (f"{label(system)}: s; CPU s" for system in others)
+    table = Table("The life of a service", ["service", "phase", "s", *_LIFE_COSTS, *theirs])
+
+    def find_median(alike: Results, quantity: str) -> str:
+        return Figure(alike.figure(quantity).values).format(has_range=False)
+
+    for workload in WORKLOADS:
+        service = runs.where(experiment=f"life-{workload}")
+        for phase in service.distinct("variant"):
+            own = service.where(variant=phase, system="rapid")
+            row: list[str | Figure] = [
+                f"{service.distinct('nodes')[0]} with {workload}",
+                phase,
+                own.figure("seconds"),
+            ]
+            table.rows.append([*row, *(find_median(own, quantity) for quantity in _LIFE_COSTS.values())])
+            for alike in (service.where(variant=phase, system=system) for system in others):
+                seconds, cpu = alike.figure("seconds"), find_median(alike, "cpu_seconds")
+                template = seconds.template.replace("{}", f"{{}}; {cpu}")
+                table.rows[-1].append(replace(seconds, template=template))
+    return table
+
+
 def exclusive(results: Results) -> Table:
     """Return the seconds without an owner, and in bold with two, after each fault."""
     kinds = {"restart": "restart", "kill": "kill", "stop": "stop", "cut": "cut-off"}
@@ -404,6 +437,7 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "faults": faults,
     "stability": stability,
     "noise": noise,
+    "life": life,
     "exclusive": exclusive,
     "busy": busy,
     "throughput": throughput,

@@ -23,6 +23,8 @@ PAPER_SIZES = (1000, 1500, 2000)
 RELEASES = ("rapid-0.11.0", "rapid-0.10.0")
 """The last release comes first."""
 ONE_SEED, RECOMMENDED = Joining(), Joining(3, encrypt=True)
+WORKLOADS = {"views": 1.0, "shards": 0.6, "messages": 0.6}
+"""What the members of a service do, and its size as a share of ``Scale.nodes``."""
 VOTERS = (0, 5)
 """0 means that all members vote."""
 CALLS_PYTHON = BUILT / "calls" / "bin" / "python"
@@ -308,6 +310,17 @@ def _cold(setup: Setup, number: int) -> Batches:
     yield [_bench(setup, "cold", ["bootstrap-cold"], [*OURS, *setup.peers], setup.scale.cold, number, 12)], 1
 
 
+def _life(setup: Setup, number: int) -> Batches:
+    others = [RELEASES[0], *(peer for peer in setup.peers if peer == "kinship-raised")]
+    systems = " ".join(["rapid", *others][:: 1 if number % 2 else -1])
+    small = " --idle=0.5 --restarts=1" * setup.scale.is_small
+    for workload, share in WORKLOADS.items():
+        members = max(4, round(share * setup.scale.nodes))
+        options = f"--runs=1 --workloads={workload} --{members=} --systems {systems}{small}"
+        seconds = 170 if workload == "views" else 90
+        yield [Step(f"{workload}-{number}", _python("benchmarks.life", options), seconds)], 1
+
+
 def _calls(setup: Setup, number: int) -> Batches:
     options = f"--rounds=1 --seconds={0.2 if setup.scale.is_small else 1.5}"
     _, *command = _python("benchmarks.calls.latency", options)
@@ -473,6 +486,7 @@ PARTS = {
     "stability": Part("view changes in ten minutes of the paper's two faults; needs root", _stability),
     "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),
+    "life": Part("the life of a service with views, shards or messages, beside a release and kinship", _life),
     "calls": Part("latency and throughput of calls", _calls),
     "publish": Part("messages to all members, beside Redis; needs redis-server", _publish),
     "locks": Part("locks, beside ZooKeeper's where it is installed", _locks),
