@@ -64,8 +64,11 @@ def follow_attempt(parts: Parts, attempt: JoinAttempt, outcome: Outcome | None, 
             give_up(parts, reason, now)
 
 
-def found(parts: Parts, rule: Rule, now: float) -> None:
-    """Found a cluster of this process alone, if ``rule`` allows it."""
+def found(parts: Parts, rule: Rule, now: float, *, had_seeds: bool = True) -> None:
+    """Found a cluster of this process alone, if ``rule`` allows it.
+
+    ``had_seeds`` is false if its last cluster has ended while it still waited for seeds.
+    """
     if not rule.founds:
         return
     context, state = parts.context, parts.state
@@ -76,8 +79,8 @@ def found(parts: Parts, rule: Rule, now: float) -> None:
     parts.rivals.on_joined(cluster_id, now)
     founding = state.attempt.founding if isinstance(state, Joining) else parts.replacement.follow_seeds()
     if context.witness is None and founding.is_electing:
-        ended = None if rule is Rule.ELECT else context.configuration
-        context.gathering.on_founded(founding.count_needed_seeds(), ended)
+        ended = context.configuration if had_seeds and rule is not Rule.ELECT else None
+        context.gathering.on_founded(founding.count_needed_seeds(), ended, founding.contacts.responders)
     elif context.witness is None and (silent := founding.contacts.answers.select(Answer.SILENT)):
         context.outbox.notify(FoundedBesideSilentSeeds(tuple(silent)))
     me = replace(mark_founder(context.member), votes=True)
@@ -241,7 +244,7 @@ def settle_recovery(parts: Parts, state: Membership, now: float, *, had_quorum: 
     """
     context = parts.context
     if context.embargo.awaited_seeds:
-        context.gathering.follow(state.configuration)
+        context.gathering.follow(state.configuration, now)
     if context.absence.follow(state.configuration, now):
         state.epoch.offer_writes(now)
     if context.quorum_lost:
@@ -417,10 +420,11 @@ def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) ->
     assert context.configuration is not None, "it was a member"
     context.stats["clusters_replaced"] += 1
     parts.rivals.back_off(context.configuration.cluster_id, now)
+    had_seeds = not context.embargo.awaited_seeds
     stop(parts, now)
     context.identity.renew()
     context.identity.want(None)  # it may have asked to stop voting, but the only member has to vote
-    found(parts, rule, now)
+    found(parts, rule, now, had_seeds=had_seeds)
 
 
 # -- out of a cluster

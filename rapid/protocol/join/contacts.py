@@ -59,7 +59,7 @@ class Contacts:
         self._discovered: tuple[Endpoint, ...] = ()
         self._listed_by = BoundedDict[Endpoint, None](NAMED_LIMIT)
         """The processes that have asked this one as one of their seeds."""
-        self._responders: dict[Endpoint, Endpoint] = {}
+        self.responders: dict[Endpoint, Endpoint] = {}
         """The address under which each seed has last answered."""
         self._twin: Endpoint | None = None
         """A seed at which another process has answered under this one's address."""
@@ -118,8 +118,8 @@ class Contacts:
             return [seed for seed in self._discovered if seed in self._own_addresses]
         if not self._listed_by:
             return []
-        listing = {self._responders.get(seed, seed) for seed in self.next_seeds} & self._listed_by.keys()
-        is_listed = listing and 2 * (len(listing) + 1) >= _count_hosts(self.next_seeds, [self._me])
+        listing = {self.responders.get(seed, seed) for seed in self.next_seeds} & self._listed_by.keys()
+        is_listed = listing and 2 * (len(listing) + 1) >= count_hosts(self.next_seeds, [self._me])
         return [self._me] if is_listed else []
 
     @property
@@ -139,7 +139,7 @@ class Contacts:
     @property
     def seed_count(self) -> int:
         """The number of processes behind the seeds' addresses."""
-        return _count_hosts(self.next_seeds, self._own_seeds)
+        return count_hosts(self.next_seeds, self._own_seeds)
 
     @property
     def wins_ties(self) -> bool:
@@ -151,7 +151,7 @@ class Contacts:
         return self.is_lowest_seed and 2 * len(self.answers.select(Answer.CLOSED)) >= self.seed_count
 
     def is_listed_by(self, seed: Endpoint) -> bool:
-        return self._responders.get(seed, seed) in self._listed_by
+        return self.responders.get(seed, seed) in self._listed_by
 
     def on_requested(self, request: JoinRequest) -> None:
         """Record whether another process of an election lists this one as a seed."""
@@ -162,7 +162,7 @@ class Contacts:
         """Record the answer of another process to a request that was sent to this address."""
         self.answers.record(seed, Answer.of(reply))
         if seed in self.next_seeds:
-            self._responders[seed] = reply.sender
+            self.responders[seed] = reply.sender
         if reply.sender == self._me:
             self._twin = seed
         elif seed == self._twin:
@@ -173,7 +173,7 @@ class Contacts:
         self._discovered = tuple(dict.fromkeys(seeds))
         self.next_seeds = tuple(seed for seed in self._discovered if seed not in self._own_addresses)
         self.answers.follow(self.next_seeds)
-        self._responders = {seed: at for seed in self.next_seeds if (at := self._responders.get(seed))}
+        self.responders = {seed: at for seed in self.next_seeds if (at := self.responders.get(seed))}
 
     def record_own_address(self, seed: Endpoint) -> None:
         """Exclude a seed that is another address of this process."""
@@ -325,7 +325,7 @@ def not_admitted(reply: JoinReply, me: Endpoint) -> str:
     return Reason(text, None if held or lost else Cause.ADMISSION, Cause.CROWD if crowd else None)
 
 
-def _count_hosts(others: Sequence[Endpoint], own: Sequence[Endpoint]) -> int:
+def count_hosts(others: Sequence[Endpoint], own: Sequence[Endpoint]) -> int:
     """Count the processes behind other addresses and this process' own, which together count as one.
 
     A host may have an IPv4 and an IPv6 address, and nothing shows which two belong together, so only the

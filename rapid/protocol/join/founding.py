@@ -149,8 +149,7 @@ class Founding:
 
     def count_needed_seeds(self) -> int:
         """Return how many seeds a new cluster needs, so that the rest cannot work in another one."""
-        majority = (self.contacts.seed_count - self.contacts.is_lowest_seed) // 2 + 1
-        return min(majority, self._election.expected)
+        return (self.contacts.seed_count - self.contacts.is_lowest_seed) // 2 + 1
 
     def _update_election(self, now: float) -> Rule:
         """Return the founding rule that applies, and update whether this process may be a candidate."""

@@ -4,11 +4,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from zlib import crc32
 
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
+from rapid.protocol.join.contacts import count_hosts
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.protocol.recovery.node_context import NodeContext
 
@@ -23,7 +25,11 @@ def number_seed(seed: Endpoint) -> int:
 
 
 class Gathering:
-    """Holds back a new cluster's first lease until enough seeds are in its view.
+    """Holds back a new cluster's first lease until enough seeds in its view are confirmed.
+
+    A seed is *confirmed* once it has sent a probe or an answer as a member. One that was admitted, but has
+    not received the view, may still elect another founder. Members report to the lowest seed in the view.
+    That seed and the founder probe the unconfirmed seeds, and announce the end of the wait.
 
     Joiners inherit the wait with the embargo, as its ``awaited_seeds``. A seed may be a member under another
     address, so the number of a probe shows which seed has answered.
@@ -33,36 +39,64 @@ class Gathering:
         self._context = context
         self._asked = BoundedDict[int, Endpoint](SEEDS_LIMIT)
         self._answers = BoundedDict[Endpoint, ProbeAck](SEEDS_LIMIT)
+        self._responders: Mapping[Endpoint, Endpoint] = {}
+        """The address under which each seed has answered the founder's election."""
         self._is_seed = self._is_restored = False
         self._members = 0
         """The size that the founder waits for; 0 at any other member."""
+        self._heard: set[Endpoint] = set()
+        self._reported_to: Endpoint | None = None
+        self._asks_at: float | None = None
 
-    def on_founded(self, needed: int, ended: Configuration | None) -> None:
+    def on_founded(
+        self, needed: int, ended: Configuration | None, responders: Mapping[Endpoint, Endpoint]
+    ) -> None:
         """Set how many seeds the new cluster waits for: ``needed``, but no more than ``ended`` had."""
-        self._is_seed, self._is_restored = True, False
-        self._members = needed if ended is None else min(needed, ended.size)
-        seeds = needed if ended is None else min(self._members, self._count_seeds(ended))
-        self._context.embargo.awaited_seeds = seeds
+        self.on_admitted(is_seed=True)
+        size = min(needed, self._context.options.bootstrap_expect)  # a provider's list may shrink to so few
+        self._members = size if ended is None else min(size, ended.size)
+        self._responders = responders
+        most = needed if ended is None else len(self._find_seeds(ended))
+        self._context.embargo.awaited_seeds = min(needed, most)
 
     def on_admitted(self, *, is_seed: bool) -> None:
         self._is_seed, self._is_restored, self._members = is_seed, False, 0
+        self._heard, self._reported_to, self._asks_at = set(), None, None
 
     def on_restored(self) -> None:
         """Wait for the seeds again after a restart, because the stored cluster has never granted a lease."""
         if (expected := self._context.options.bootstrap_expect) > 1:
             self._is_restored, self._context.embargo.awaited_seeds = True, expected
 
-    def follow(self, view: Configuration) -> None:
-        """End the wait if this view has enough seeds."""
-        embargo, seeds = self._context.embargo, self._context.seeds
-        if self._is_restored and seeds:
-            embargo.awaited_seeds = min(embargo.awaited_seeds, len(seeds) // 2 + 1)
+    def follow(self, view: Configuration, now: float) -> None:
+        """End the wait if enough seeds of this view are confirmed, or else send the probes that are due."""
+        context, embargo, me = self._context, self._context.embargo, self._context.me
+        if self._is_restored and context.seeds:
+            others = [seed for seed in context.seeds if seed != me]
+            is_lowest = me == min(context.seeds)
+            embargo.awaited_seeds = (count_hosts(others, [me] * (me in context.seeds)) - is_lowest) // 2 + 1
+        seeds = self._find_seeds(view)
         has_all = self._members and not self.find_missing(view)  # a provider's list may have shrunk
-        if view.size >= self._members and (has_all or self._count_seeds(view) >= embargo.awaited_seeds):
+        needed = min(len(seeds), embargo.awaited_seeds) if has_all else embargo.awaited_seeds
+        if view.size < self._members or len(seeds) < needed:
+            return
+        unheard, lowest = seeds - self._heard - {me}, min(seeds, default=me)
+        is_collector = bool(self._members) or lowest == me
+        if len(seeds) - len(unheard) >= needed:
             embargo.end_gathering()
+            self._probe_members(view, self._heard if is_collector else ())
+        elif is_collector and now >= (self._asks_at or now):
+            # the first round is left to the seeds, which report by themselves unless their release is older
+            self._probe_members(view, unheard if self._asks_at else ())
+            self._asks_at = now + context.settings.probe_interval
+        elif lowest not in (me, self._reported_to) and (me in seeds or now >= embargo.until):
+            self._reported_to = lowest
+            self._probe_members(view, [lowest])
 
     def on_member_heard(self, theirs: Probe | ProbeAck) -> None:
-        """Stop waiting for more seeds to join this new cluster if a fellow member no longer waits."""
+        """Confirm a fellow member, and stop waiting for more seeds if it no longer waits."""
+        if theirs.size:
+            self._heard.add(theirs.sender)
         waits = theirs.embargo is not None and theirs.embargo.awaited_seeds
         if theirs.size and not (waits or theirs.quorum_lost or self._members):
             self._context.embargo.end_gathering()
@@ -89,9 +123,13 @@ class Gathering:
     def find_missing(self, view: Configuration) -> list[Endpoint]:
         return [seed for seed in self._context.seeds if view.participant(self._resolve(seed)) is None]
 
-    def _count_seeds(self, view: Configuration) -> int:
+    def _probe_members(self, view: Configuration, addresses: Iterable[Endpoint]) -> None:
+        for address in sorted(filter(view.participant, addresses)):
+            self._context.probe_address(address)
+
+    def _find_seeds(self, view: Configuration) -> set[Endpoint]:
         found = {one for one in map(self._resolve, self._context.seeds) if view.participant(one) is not None}
-        return len(found | {self._context.me} if self._is_seed else found)
+        return found | {self._context.me} if self._is_seed else found
 
     def _resolve(self, seed: Endpoint) -> Endpoint:
-        return self._answers[seed].sender if seed in self._answers else seed
+        return self._answers[seed].sender if seed in self._answers else self._responders.get(seed, seed)

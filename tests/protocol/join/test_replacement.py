@@ -121,7 +121,7 @@ def test_a_silent_seed_of_an_older_release_may_have_founded_alone(end):
 
 @pytest.mark.parametrize(
     ("me", "seeds", "expected", "needed"),
-    [(0, 3, 2, 2), (0, 4, 3, 2), (1, 4, 3, 3), (1, 5, 5, 3), (1, 7, 2, 2)],
+    [(0, 3, 2, 2), (0, 4, 3, 2), (1, 4, 3, 3), (1, 5, 5, 3), (1, 7, 2, 4)],
 )
 def test_a_founder_waits_until_the_other_seeds_are_too_few_to_found(me, seeds, expected, needed):
     assert Survivor(me, seeds, expected).replacement.follow_seeds().count_needed_seeds() == needed

@@ -38,8 +38,20 @@ class Gatherer:
         self.embargo.reset(0.0, recent=True, notice=notice)
 
     def works_in(self, *numbers):
-        self.gathering.follow(view(*numbers))
+        """Return whether the wait ends in a view whose members have all spoken."""
+        self.hear(*numbers)
+        self.gathering.follow(view(*numbers), 0.0)
         return self.context.decide_work(LATER) is Rule.WORK
+
+    def hear(self, *numbers, size=2):
+        for one in numbers:
+            self.gathering.on_member_heard(
+                ProbeAck(at(one), identify(one), 0, HERE, 1, 0, size, embargo=WAITING)
+            )
+
+    def probes_in(self, numbers, now):
+        self.gathering.follow(view(*numbers), now)
+        return [send.to for send in self.context.outbox.drain()]
 
     def answer(self, senders, **fields):
         """Answer the probes of these seeds as those members, and return all probed addresses."""
@@ -63,7 +75,7 @@ class Gatherer:
 )
 def test_a_founder_waits_for_seeds(seeds, needed, ended, too_few, enough):
     me = Gatherer(seeds)
-    me.gathering.on_founded(needed, ended and view(*ended))
+    me.gathering.on_founded(needed, ended and view(*ended), {})
     assert not me.works_in(*too_few)
     assert me.works_in(*enough)
 
@@ -80,14 +92,41 @@ def test_a_joiner_inherits_the_wait_and_counts_itself_only_as_a_seed(is_seed):
 def test_only_a_joiner_follows_a_member_that_no_longer_waits(is_founder, doubt):
     me = Gatherer(notice=WAITING)
     if is_founder:
-        me.gathering.on_founded(2, None)
+        me.gathering.on_founded(2, None, {})
     me.gathering.on_member_heard(ProbeAck(at(7), identify(7), 0, HERE, 1, 0, **{"size": 2} | doubt))
     assert me.works_in(0, 7) is not bool(is_founder or doubt)
 
 
+def test_the_founder_probes_unconfirmed_seeds_each_interval_and_announces_the_end_of_the_wait():
+    me = Gatherer(range(5))
+    me.gathering.on_founded(3, None, {})
+    me.hear(1, 7)
+    me.hear(2, size=0)  # it was admitted, but has no view
+    members, unconfirmed = (0, 1, 2, 3, 7), [at(2), at(3)]
+    assert [me.probes_in(members, now) for now in (0.0, 0.9, 1.0, 1.9, 2.0)] == [
+        [],
+        [],
+        unconfirmed,
+        [],
+        unconfirmed,
+    ]
+    assert me.context.decide_work(LATER) is Rule.GATHER
+    me.hear(3)
+    assert me.probes_in(members, 2.1) == [at(1), at(3), at(7)]
+    assert me.context.decide_work(LATER) is Rule.WORK
+
+
+@pytest.mark.parametrize("is_seed", [False, True])
+def test_a_seed_reports_to_the_lowest_at_once_and_another_member_when_the_embargo_ends(is_seed):
+    me = Gatherer((1, 2, 9) if is_seed else (1, 2), notice=EmbargoNotice(1, 4.0, awaited_seeds=2))
+    me.context.me = at(9)
+    probed = [me.probes_in((1, 2, 9), now) for now in (0.0, 3.0, 4.0, 9.0)]
+    assert probed == ([[at(1)], [], [], []] if is_seed else [[], [], [at(1)], []])
+
+
 def test_two_addresses_of_one_member_count_once():
     me = Gatherer(range(5))
-    me.gathering.on_founded(3, None)
+    me.gathering.on_founded(3, None, {})
     for seed in (1, 2, 3):
         me.gathering.probe(at(seed))
     me.answer({1: 7, 2: 7, 3: 8})
@@ -107,7 +146,7 @@ def test_each_process_at_a_seed_is_asked_once_whether_it_elects():
 
 def test_a_waiting_cluster_ranks_as_new_and_tells_its_joiners():
     me = Gatherer()
-    me.gathering.on_founded(2, None)
+    me.gathering.on_founded(2, None, {})
     me.embargo.wake(LATER)
     assert (me.embargo.recent, me.embargo.is_first, me.embargo.notice(LATER)) == (True, False, WAITING)
     assert me.works_in(0, 1)
@@ -116,12 +155,12 @@ def test_a_waiting_cluster_ranks_as_new_and_tells_its_joiners():
 
 def test_enough_seeds_do_not_end_the_embargo():
     me = Gatherer()
-    me.gathering.on_founded(2, None)
+    me.gathering.on_founded(2, None, {})
     assert me.works_in(0, 1)
     assert (me.embargo.recent, me.context.decide_work(1.0)) == (True, Rule.EMBARGO)
 
 
-@pytest.mark.parametrize(("expected", "needed"), [(1, 0), (2, 2), (5, 3)])
+@pytest.mark.parametrize(("expected", "needed"), [(1, 0), (2, 3), (5, 3)])
 def test_a_restored_member_waits_again(expected, needed):
     me = Gatherer((), expected)
     me.gathering.on_restored()
@@ -145,6 +184,7 @@ def test_the_wait_survives_a_restart_with_a_state_file():
     assert f"{at(1)}, {at(2)}" in founder.node.work_obstacle(founder.clock(world.now))
     world.start(at(1))
     world.expect_agreement(20.0)
+    world.run(0.01)  # for that seed's report
     assert founder.node.work_obstacle(founder.clock(world.now)) is None
 
 

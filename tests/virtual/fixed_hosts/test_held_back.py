@@ -6,6 +6,7 @@ import pytest
 
 import rapid
 from rapid.testing import virtual
+from tests.virtual.connections.replicas import Replicas
 from tests.virtual.diagnosis.test_remedies import find
 
 
@@ -73,6 +74,16 @@ async def test_seeds_count_under_their_other_addresses(network):
     for alias, host in zip(shop.seeds, shop.hosts, strict=True):
         network.balance(alias, [host])
     await shop.start()
+
+
+@virtual
+async def test_a_long_list_of_other_addresses_does_not_delay_the_work(network):
+    replicas = Replicas(network, 40)
+    replicas.listed = [network.address() for _ in replicas.addresses]
+    for alias, host in zip(replicas.listed, replicas.addresses, strict=True):
+        network.balance(alias, [host])
+    replicas.launch(replicas.addresses, works=True, bootstrap_expect=3)
+    await network.until(lambda: replicas.owners, 7)
 
 
 @pytest.mark.parametrize("is_silent", [False, True])

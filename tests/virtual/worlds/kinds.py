@@ -76,6 +76,21 @@ def large(seed, options):
     return run_seed(seed)
 
 
+def starts(seed, options):
+    """a partition while seeds, listed workers and further replicas start with bootstrap_expect"""
+    from tests.virtual.fixed_hosts.starts import Run, draw
+
+    run = Run(start := draw(seed))
+    result = Result({}, story=start.roles, timeline=repr(start))
+    try:
+        run.divide()
+        run.heal()
+    except AssertionError as error:
+        result.problems["one owner, and work after the partition"] = f"{error!r:.300}"
+    result.digest = run.world.trace.hash
+    return result
+
+
 def containers(seed, options):
     """a service on a container platform"""
     from tests.virtual.lifecycles.flapping import run_flapping
@@ -109,7 +124,7 @@ def faulty(seed, options):
 
 KINDS = {
     one.__name__: one
-    for one in (protocol, members, crossed, locks, leases, large, containers, planned, faulty)
+    for one in (protocol, members, crossed, locks, leases, large, starts, containers, planned, faulty)
 }
 REQUIRED_EVENTS = {
     "members": ("states moved", "calls that met a move", "nested calls", "failovers", "ticks were missed"),
