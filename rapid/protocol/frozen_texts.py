@@ -26,6 +26,7 @@ MISMATCH = "its {} is {}, this cluster's is {}"
 _PATTERNS = {
     Cause.HESITATION: HESITATES,
     Cause.UNANSWERED: REASONS[AlertReason.SILENT],
+    Cause.PROBE_REFUSED: REASONS[AlertReason.REFUSED],
     Cause.UNHEALTHY: REASONS[AlertReason.UNHEALTHY],
     Cause.EXHAUSTED: REASONS[AlertReason.EXHAUSTED],
     # in the reason of a status report

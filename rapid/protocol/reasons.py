@@ -18,6 +18,7 @@ class Cause(Enum):
     NO_FOUNDER = auto()
     HESITATION = auto()  # a seed founds no cluster, because it has recently heard of one
     UNANSWERED = auto()  # the joiner has not answered an observer's probes
+    PROBE_REFUSED = auto()  # the host at the joiner's advertised address has refused an observer's connection
     UNHEALTHY = auto()  # the joiner fails an observer's health check
     EXHAUSTED = auto()  # an observer cannot open a connection to the joiner
     PROBATION = auto()

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from rapid._member.transport.handshake import CLOSED, CLOSED_UNEXPLAINED, is_tls_mismatch
-from rapid._member.transport.reachability import Outage
+from rapid._member.transport.reachability import Outage, Refusal
 from rapid.overlay.member import Endpoint
 from rapid.protocol.frozen_texts import find_required_setting
 from rapid.protocol.reasons import Cause, Reason, combine, get_causes
@@ -66,6 +66,8 @@ def explain_join(reason: str, seed_errors: Mapping[str, str]) -> str:
     if Cause.UNANSWERED in found:
         remedy.append("check the advertised address, the firewalls and the MTU, since those probes are large")
         remedy.append("an overloaded machine has the same effect")
+    if Cause.UNANSWERED in found or Cause.PROBE_REFUSED in found:
+        remedy.append("set `advertise` if the members cannot reach that address")
     if Cause.SEED_SILENT in found and not any(map(_explains_silence, seed_errors.values())):
         remedy.append(Reason("if a silent seed is running, open its port in the firewall", Cause.FIREWALL))
     # the node advises to start silent seeds, but one whose name is still being resolved was never asked
@@ -73,6 +75,14 @@ def explain_join(reason: str, seed_errors: Mapping[str, str]) -> str:
     if (advice := found.get(Cause.NO_FOUNDER)) and not unasked.isdisjoint(re.split(r"[ ,]+", advice)):
         reason = Reason(reason.replace(f"; {advice}", ""), reason)
     return combine(reason, *remedy, *errors)
+
+
+def explain_small_view(size: int, expected: int, me: Endpoint, refusals: Mapping[Endpoint, Refusal]) -> str:
+    """Explain why a new cluster has not reached ``bootstrap_expect`` members."""
+    problem = f"the view holds {size} of the {expected} processes expected"
+    if joiners := [str(joiner) for joiner, refusal in refusals.items() if refusal.observer is not None]:
+        return f"{problem}; {list_some(joiners)} failed the probes: check `advertise` and the firewall there"
+    return problem + f"; if others are running, check that they reach {me}, or set `advertise`" * (size == 1)
 
 
 def _explains_silence(error: str) -> bool:

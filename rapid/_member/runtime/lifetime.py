@@ -15,7 +15,7 @@ from rapid._base.concurrency.tasks import limit_running_time, shield_from_anyio,
 from rapid._base.log import flushed, log
 from rapid._base.log_thread import FLUSH_TIMEOUT
 from rapid._member.runtime import sigterm
-from rapid._member.runtime.causes import explain_error
+from rapid._member.runtime.causes import explain_error, explain_small_view
 from rapid._member.runtime.feed import Feed
 from rapid._member.runtime.leave_budget import NOT_LEFT, Budget, report_failed_leave, shortest_leave
 from rapid._member.runtime.loading import loaded
@@ -201,8 +201,11 @@ class Lifetime:
             limit = lookup_timeout(settings) + self._options.first_join_timeout + JOIN_REPORT_TIMEOUT
             return await _await_view(run, None if limit == inf or run.resumes else limit)
         except TimeoutError as error:
-            unfinished = self._explain_timeout()
+            view, unfinished = self._feed.view, "joining did not finish in time"
             await self._abandon()
+            if view is not None:
+                expected, refusals = self._options.bootstrap_expect, run.transport.refusals.recent()
+                unfinished = explain_small_view(view.size, expected, run.endpoint, refusals)
             raise JoinError(f"{unfinished}; the member is closed") from error
         except BaseException:
             await self._abandon()
@@ -306,13 +309,6 @@ class Lifetime:
         """Wait up to ``within`` seconds for this member's singletons to end, before another takes over."""
         if not await _ends_within(self._feed.close_priority(), within):
             log.warning("a singleton has not ended in time; the member leaves all the same")
-
-    def _explain_timeout(self) -> str:
-        """Explain why :meth:`start` timed out, when the node has reported no reason."""
-        view = self._feed.view
-        if view is None:
-            return "joining did not finish in time"
-        return f"the view holds {view.size} of the {self._options.bootstrap_expect} processes expected"
 
 
 async def _ends_within(future: Future[Any], seconds: float) -> bool:

@@ -59,6 +59,12 @@ def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: fl
     context.outbox.answer(token, probe.sender, ack)
 
 
+def verify_joiner(parts: Parts, state: State, ack: ProbeAck, token: Token, now: float) -> None:
+    # a numbered probe may have gone to a seed's listed address, and says nothing about the advertised one
+    if not ack.sequence:
+        parts.join_handler.on_answered(ack.sender, ack.node_id, now)
+
+
 def turn_away(
     parts: Parts,
     request: JoinRequest,

@@ -61,10 +61,6 @@ def on_join_request(parts: Parts, state: Joining, request: JoinRequest, token: T
         )
 
 
-def on_ack(parts: Parts, state: Joiner, ack: ProbeAck, token: Token, now: float) -> None:
-    parts.join_handler.on_answered(ack.sender, ack.node_id, now)
-
-
 def on_join_reply(parts: Parts, state: Joiner, reply: JoinReply, token: Token, now: float) -> None:
     if state.attempt is None or parts.replacement.on_replied(reply, now):
         return
@@ -125,7 +121,7 @@ def on_probe_of_evicted(parts: Parts, state: Rejoining, probe: Probe, token: Tok
 
 
 def on_ack_of_evicted(parts: Parts, state: Rejoining, ack: ProbeAck, token: Token, now: float) -> None:
-    on_ack(parts, state, ack, token, now)
+    common.verify_joiner(parts, state, ack, token, now)
     parts.damping.on_ack(ack)
     if state.probation is not None:
         state.probation.on_ack(ack, now)
@@ -185,7 +181,7 @@ def wake_evicted(parts: Parts, state: Rejoining, now: float) -> None:
 
 HANDLERS: dict[type[Any], Handler] = {
     Probe: on_probe,
-    ProbeAck: on_ack,
+    ProbeAck: common.verify_joiner,
     JoinRequest: on_join_request,
     JoinReply: on_join_reply,
     Admitted: on_admission,

@@ -80,7 +80,7 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
         if elsewhere is None and ack.sender in parts.monitor.edges and state.leasing.is_starved(ack, now):
             state.follow(parts.monitor.on_starved(ack.sender, ack.sequence, now), now)
         state.follow(parts.monitor.on_answered(ack.sender, node_id, ack.sequence, now), now)
-    parts.join_handler.on_answered(ack.sender, ack.node_id, now)
+    common.verify_joiner(parts, state, ack, token, now)
     parts.context.absence.on_ack(ack, state.configuration)
     parts.context.gathering.on_ack(ack)
     if state.leave is not None:
