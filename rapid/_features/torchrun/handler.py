@@ -17,6 +17,7 @@ from rapid._base.concurrency.futures import submit
 from rapid._base.concurrency.threads import call_on_thread, start_loop
 from rapid._features.torchrun.options import Options
 from rapid._features.torchrun.rounds import ClosedError, Group, Rounds, logger
+from rapid._member.runtime.services.process import is_local
 
 EXIT_BARRIER = "torchelastic/agent/terminal_state/num_members"
 """The key that exists in the store once the workers of a node have finished."""
@@ -156,5 +157,5 @@ async def _bind(options: Options, local: str | None) -> Rounds:
 def _find_local_address(host: str) -> str | None:
     with suppress(OSError), socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
         probe.bind((host, 0))
-        return str(probe.getsockname()[0])
+        return address if is_local(address := str(probe.getsockname()[0])) else None
     return None

@@ -78,15 +78,19 @@ def is_wildcard(host: str) -> bool:
 
 
 def is_local(host: str) -> bool:
-    """Return whether the address belongs to this machine, and so can be bound."""
+    """Return whether the address belongs to this machine. With ``ip_nonlocal_bind``, any can be bound."""
     if is_loopback(host):
         return True
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as trial:
             trial.bind((host, 0))
+            trial.connect((host, 9))  # sends nothing. IPv4 has no route from a foreign address
+            bound = trial.getsockname()[0]
+        with socket.socket(trial.family, socket.SOCK_DGRAM) as unbound:
+            unbound.connect((host, 9))  # IPv6 has, but reaches each of its own addresses from that address
+            return "." in bound or unbound.getsockname()[0] == bound
     except OSError:
         return False
-    return True
 
 
 async def resolve_host(host: str, look_up: LookUp | None = None) -> list[str]:

@@ -90,3 +90,25 @@ def test_three_debian_hosts_form_a_cluster_or_say_why_not():
         assert len({outcome["cluster"] for outcome in found}) == 1, title
         assert [outcome["reason"] for outcome in found] == [None] * 3, title
     assert [one["endpoint"] for one in outcomes["auto with one seed"]] == ["10.9.0.1", "10.9.0.2", "10.9.0.3"]
+
+
+NONLOCAL_BIND = """ip link set lo up
+ip link add near type veth peer name far
+ip link set near up; ip link set far up
+for host in 10.9.0.3/24 10.9.0.4/24; do ip address add $host dev near; done
+for host in fd00::3/64 fd00::4/64; do ip address add $host dev near nodad; done
+for version in 4 6; do echo $0 > /proc/sys/net/ipv$version/ip_nonlocal_bind; done
+exec "$@"
+"""
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("nonlocal_bind", "01")
+def test_only_the_addresses_of_this_host_are_local_although_any_can_be_bound(nonlocal_bind):
+    in_namespace = *unshare("-n"), "sh", "-ec", NONLOCAL_BIND, nonlocal_bind
+    if not shutil.which("unshare") or run_command(*in_namespace, "true", check=False).returncode:
+        pytest.skip("needs unshare, ip, IPv6 and user namespaces")
+    own = ["10.9.0.3", "10.9.0.4", "fd00::3", "fd00::4", "::ffff:10.9.0.4", "127.0.1.1", "::1"]
+    others = ["10.9.0.1", "fd00::1", "::ffff:10.9.0.1", THERE, "2001:db8::1"]
+    program = f"from rapid._member.runtime.own_host import is_local; print(*filter(is_local, {own + others}))"
+    assert run_command(*in_namespace, sys.executable, "-c", program).stdout.split() == own
