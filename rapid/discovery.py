@@ -112,7 +112,7 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
     """Provide the targets and ports of the SRV records of a name. Needs the extra ``dns``.
 
     The seeds are ordered by priority, then by weight, the heaviest first, then by name, so that the order
-    is the same everywhere.
+    is the same everywhere. A record with port 0 is skipped with a warning.
 
     With ``resolver``, a member asks both the system and that resolver for a target's addresses, and prefers
     the system's. It waits up to 4 s for the system at the first look-up, and after that only briefly, until
@@ -149,14 +149,14 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
         ) from error
     if isinstance(resolver, SynchronousResolver) and not iscoroutinefunction(resolver.resolve):
         raise SettingsError("resolver", "dns.resolver.Resolver is synchronous; use dns.asyncresolver instead")
+    records = SrvRecords(wanted, resolver or Resolver(configure=False))
     if resolver is not None:
-        records = SrvRecords(wanted, resolver)
         return SrvProvider(records.list_targets, records.getaddrinfo)
 
     async def provide() -> list[Endpoint]:
-        configured = Resolver()
-        configured.lifetime = _QUERY_LIFETIME
-        return await SrvRecords(wanted, configured).list_targets()
+        records.resolver = Resolver()
+        records.resolver.lifetime = _QUERY_LIFETIME
+        return await records.list_targets()
 
     return SrvProvider(provide)
 

@@ -16,6 +16,7 @@ from dns.name import Name, NameTooLong, from_text, root
 from dns.rdatatype import AAAA, A
 from dns.resolver import NXDOMAIN, Answer, NoAnswer, NoNameservers
 
+from rapid._base.log import log
 from rapid._member.transport import resolver as system
 from rapid.overlay.member import Endpoint
 
@@ -49,19 +50,26 @@ class SrvRecords:
     """The SRV records of a name, as one resolver knows them."""
 
     def __init__(self, name: Name, resolver: Resolver) -> None:
-        self._name, self._resolver = name, resolver
+        self._name, self.resolver = name, resolver
+        self._portless: set[str] = set()
+        """The targets with port 0 in the last answer, each of which is logged once."""
         self._targets: dict[str, _Target] = {}
         """The targets of the last answer."""
 
     async def list_targets(self) -> list[Endpoint]:
         """Return the targets by name, which is what certificates contain."""
-        answer = await _resolve_srv(self._resolver, self._name)
+        answer = await _resolve_srv(self.resolver, self._name)
         records = sorted(
             (record.priority, -record.weight, record.target.to_text(omit_final_dot=True), record.port)
             for record in answer
         )
         # a target of "." says that there is no such service
-        targets = [Endpoint.checked(target, port) for _, _, target, port in records if target != "."]
+        found = [(target, port) for _, _, target, port in records if target != "."]
+        portless = {target for target, port in found if not port}
+        for target in sorted(portless - self._portless):
+            log.warning("an SRV record with port 0 is skipped", seed=target)
+        self._portless = portless
+        targets = [Endpoint.checked(target, port) for target, port in found if port]
         hosts = [target.host.lower() for target in targets]
         self._targets = {host: self._targets.get(host) or _Target(FIRST_WAIT) for host in hosts}
         for target in self._targets.values():
@@ -124,7 +132,7 @@ class SrvRecords:
                 target.overdue.add(by_system)
 
     async def _ask_resolver(self, target: _Target, host: str, port: int) -> Addresses:
-        addresses = target.carried or await _resolve_target(self._resolver, from_text(host))
+        addresses = target.carried or await _resolve_target(self.resolver, from_text(host))
         return [(0, socket.SOCK_STREAM, 0, "", (address, port)) for address in addresses]
 
 

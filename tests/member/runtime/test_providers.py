@@ -163,6 +163,17 @@ async def test_srv_records_are_asked_for_anew_and_the_last_good_ones_stay(names:
         assert await found.addresses(ME) == [], "the service is not offered"
 
 
+async def test_an_srv_record_with_port_0_is_skipped_with_one_warning(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    name = "_rapid._tcp.example.org."
+    async with nameserver({name: ["0 0 0 b.example.org.", "0 0 7400 a.example.org."]}) as resolver:
+        provider = discovery.srv(name, resolver=resolver)
+        assert [await provider() for _ in range(2)] == [at("a.example.org")] * 2
+    (warning,) = [one.getMessage() for one in caplog.records if one.levelname == "WARNING"]
+    assert "b.example.org" in warning
+
+
 def test_srv_without_dnspython_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "dns.asyncresolver", None)
     with pytest.raises(rapid.SettingsError, match=r"rapid-membership\[dns\]"):
