@@ -10,6 +10,8 @@ from rapid.settings import Settings
 
 SEEN_LIMIT = 1 << 14
 """The maximum number of remembered processes that are outside a cluster."""
+TURN = 3
+"""For how many lifetimes of a vote the others support a candidate that does not win."""
 
 
 class BootstrapElection:
@@ -37,8 +39,11 @@ class BootstrapElection:
         self._abstaining: set[Endpoint] = set()
         self._grants: dict[Endpoint, tuple[float, bool]] = {}
         """When each vote was asked for, and whether it is a vote, as opposed to a worker's assent."""
-        self._candidate: Endpoint | None = None
+        self.candidate: Endpoint | None = None
+        """The last process that has got this one's vote."""
         self._until = -inf
+        self._supported_since = inf
+        """Since when this process has voted in vain, although enough other seeds could elect a founder."""
 
     def on_seen(self, process: Endpoint, seed: bool, now: float, *, will_ask: bool = True) -> None:
         """Record a process that is not in a cluster. ``seed`` is true if it answered at a seed's address.
@@ -55,7 +60,7 @@ class BootstrapElection:
         """Record a process that asks for a cluster, and whether it may become a candidate."""
         self.on_seen(request.sender, seed, now)
         self.defer_to(request.sender, now)
-        if request.abstains and request.sender in self._seen:
+        if request.abstains and not request.candidate and request.sender in self._seen:
             self._abstaining.add(request.sender)
         else:
             self._abstaining.discard(request.sender)
@@ -76,20 +81,23 @@ class BootstrapElection:
                 del self._seen[process]
                 self._seen_seeds.pop(process, None)
                 self._abstaining.discard(process)
-        # a seed that answers but never asks, perhaps because it cannot connect, would never be elected
-        asking = (seed for seed, at in self._seen_seeds.items() if now <= at + self._grant_lifetime)
+        contenders, passed_over = self._rank_contenders(now)
         return (
             self.is_seed
             and len(self._seen) + 1 >= self.expected
             and not self._has_granted(now)
-            and all(self._me < seed or seed in self._abstaining for seed in asking)
+            and all(self._me < seed for seed in contenders[passed_over:])
         )
 
     def grant(self, process: Endpoint, now: float) -> bool:
         """Vote for another candidate if possible, and return whether the vote was given."""
-        if (self.is_seed and process > self._me) or (self._has_granted(now) and self._candidate != process):
+        if (self.is_seed and process > self._me) or (self._has_granted(now) and self.candidate != process):
             return False
-        self._candidate, self._until = process, now + self._grant_lifetime
+        contenders, passed_over = self._rank_contenders(now)
+        if process in contenders[:passed_over]:
+            return False
+        self._supported_since = min(self._supported_since, now)
+        self.candidate, self._until = process, now + self._grant_lifetime
         self._grants.clear()
         return True
 
@@ -117,7 +125,21 @@ class BootstrapElection:
         is_majority = 2 * (1 + seeds.count(True)) + wins_ties > self.seeds - seeds.count(False)
         return sum(lasting.values()) + 1 >= self.expected and is_majority
 
+    def _rank_contenders(self, now: float) -> tuple[list[Endpoint], int]:
+        """Return the other seeds that may be elected, the lowest first, and how many of them to pass over.
+
+        A seed with an outdated list may never win. So after each ``TURN`` without a founder, one more is
+        passed over, as long as the rest can elect one. Then the turns begin again.
+        """
+        # a seed that answers but never asks, perhaps because it cannot connect, would never be elected
+        asking = {seed for seed, at in self._seen_seeds.items() if now <= at + self._grant_lifetime}
+        contenders = sorted(asking - self._abstaining)
+        if (spare := len(contenders) + self.is_seed - max(self.seeds // 2 + 1, self.expected)) <= 0:
+            self._supported_since, spare = inf, 0
+        turns = max(0.0, now - self._supported_since) // (TURN * self._grant_lifetime + self.patience)
+        return contenders, int(turns) % (spare + 1)
+
     def _has_granted(self, now: float) -> bool:
         # a silent candidate may have won, and be busy with the joiners
-        is_silent = self._candidate is not None and self._seen.get(self._candidate, -inf) < self._until
+        is_silent = self.candidate is not None and self._seen.get(self.candidate, -inf) < self._until
         return now < self._until + is_silent * self.patience

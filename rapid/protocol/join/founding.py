@@ -137,7 +137,7 @@ class Founding:
             and (reply.status is JoinStatus.GRANTED or reply.assents)
             and self._update_election(now) is Rule.VOTE
         ):
-            election.seeds, timeout = contacts.seed_count, self._context.settings.join_attempt_timeout
+            timeout = self._context.settings.join_attempt_timeout
             if election.on_granted(
                 reply.sender,
                 asked.until - timeout,
@@ -156,4 +156,5 @@ class Founding:
         rule = self.decide(now)
         is_seed = self.is_electing and self.contacts.is_seed and (self.follows_seeds or not self._is_survivor)
         self._election.is_seed = is_seed and rule not in (Rule.JOIN, Rule.UNLISTED)
+        self._election.seeds = self.contacts.seed_count
         return rule

@@ -58,7 +58,7 @@ class Crowd:
         for life in self.world.live:
             joining = life.node._parts.state.attempt
             candidate = joining.founding._election if joining is not None else None
-            if candidate is not None and candidate._candidate == endpoint:
+            if candidate is not None and candidate.candidate == endpoint:
                 clock = life.clock(self.world.now)
                 following += [life.host.endpoint] if candidate._has_granted(clock) else []
         self.followers.append(following)
