@@ -93,8 +93,9 @@ class Cluster(Lifetime):
             only in the cases that :class:`OtherClusterFound` lists, for example if it is alone. Otherwise it
             stays, and its cluster stops exclusive work such as shards and locks.
         bootstrap_expect: How many processes must see each other before one of the seeds starts a cluster.
-            This prevents two clusters when processes start simultaneously. :meth:`start` returns when the
-            view has that many members, or sooner in an established cluster.
+            This prevents two clusters when processes start simultaneously. Set it on the voters, to a
+            majority of those in ``seeds``. :meth:`start` returns when the view has that many members, or
+            sooner in an established cluster.
         cluster_id: The id of the only cluster to join, in hex. A replacement created with
             :meth:`force_new_cluster` is accepted too.
         cluster_name: A name that all members must share, at most 255 bytes long. A process with a different

@@ -47,12 +47,15 @@ SECOND_CLUSTER = (
     " restarted voters beside members that have not moved"
 )
 CLUSTERS_REMEDY = (
-    "give all members the same seeds and cluster_name, and restart those of the wrong cluster; if another"
-    " service has taken a seed's address, remove that address from the seeds"
+    "give all members the same seeds and cluster_name, and restart those of the wrong cluster without their"
+    " state files; if another service has taken a seed's address, remove that address from the seeds"
 )
 NOT_MERGED = "another cluster has not let this member in, which stays in its own"
 LEFT_BEHIND = "this member has lost its quorum, and other processes have formed a cluster without it"
-LEFT_BEHIND_REMEDY = "restart this member, unless it moves there by itself, as members with a cluster_name do"
+LEFT_BEHIND_REMEDY = (
+    "restart this member, unless it moves there by itself, as members with a cluster_name do; a durable voter"
+    " stays, so if its own cluster is permanently lost, stop it, delete its state file, and start it again"
+)
 WITNESSED_CLUSTER = "a second cluster was founded, which is normal while members recover with a witness"
 WITNESSED_CLUSTER_REMEDY = (
     f"the two should merge by themselves; if 'rapid status' keeps showing both, {CLUSTERS_REMEDY}"

@@ -8,11 +8,13 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import Contacts
+from rapid.protocol.join.pacing import LONG_LIST
 from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.reasons import Cause, Reason
 
 NAMED = 3
 """The most seeds that one list names. A status report has room for 600 characters."""
+EXPECT_RULE = "set bootstrap_expect to a majority of the listed voters"
 _NO_ANSWER = (Answer.SILENT, Answer.CLOSED)
 
 
@@ -28,8 +30,9 @@ def explain_gathering(needed: int, missing: Sequence[Endpoint]) -> str:
 
 def explain_no_founder(rule: Rule, contacts: Contacts, election: BootstrapElection) -> str:
     """Return who answers, why nobody founds, and a remedy; empty while a seed may be in a cluster."""
-    answers = contacts.answers
-    if answers.select(Answer.MEMBER, None) or contacts.first_seed is None:
+    answers, seeds = contacts.answers, len(contacts.next_seeds)
+    unasked = len(answers.select(None))  # most of a long list is left to one seed
+    if answers.select(Answer.MEMBER) or contacts.first_seed is None or (unasked and seeds <= LONG_LIST):
         return ""
     if hesitant := answers.select(Answer.HESITANT):
         return f"no cluster is founded yet, because {_name(hesitant)} recently heard of one"
@@ -49,7 +52,7 @@ def explain_no_founder(rule: Rule, contacts: Contacts, election: BootstrapElecti
         return ""
     if outside := answers.select(Answer.OUTSIDE):
         cause = f"the seeds that answer ({_name(outside)}) are in no working cluster; {cause}"
-    elif contacts.next_seeds:  # the seeds may well run, behind a firewall or with another secret
+    elif seeds and not unasked:  # the seeds may well run, behind a firewall or with another secret
         cause = f"no seed answers; if none is running, {cause}"
     return Reason(cause, Cause.NO_FOUNDER)
 
@@ -57,15 +60,16 @@ def explain_no_founder(rule: Rule, contacts: Contacts, election: BootstrapElecti
 def _explain_first_seed(contacts: Contacts) -> str:
     first, answers = contacts.first_seed, contacts.answers
     assert first is not None, "there are seeds"
-    if contacts.is_first_seed:
+    if contacts.is_first_seed or answers.get(first) is None:
         return ""
     majority = (contacts.seed_count + (not contacts.is_seed)) // 2 + 1
     if answers.get(first) is Answer.OUTSIDE:
         may_elect = contacts.lists_itself or not answers.select(Answer.SILENT)
+        elect = f", or bootstrap_expect={majority} (a majority of the listed voters, if all seeds vote)"
         return (
             f"the first seed, {first}, has founded none, which it does only if it votes and is first in its"
-            " own seeds: give all processes the same seeds, their own addresses included"
-        ) + (f", or bootstrap_expect={majority}" if may_elect else "")
+            f" own seeds: give all processes the same seeds, their own addresses included{elect * may_elect}"
+        )
     if not contacts.is_seed:
         return (
             f"only the first seed, {first}, may found a cluster: start it, with its own address first in its"
@@ -81,16 +85,22 @@ def _explain_election(contacts: Contacts, election: BootstrapElection) -> str:
     answers, count = contacts.answers, contacts.seed_count
     seeds, missing = len(answers.select(Answer.OUTSIDE)) + contacts.is_seed, answers.select(*_NO_ANSWER)
     start = f"start {_name(missing)}" if missing else "start more processes"
+    suspect = f". The list of seeds at {election.candidate} may be outdated" * bool(election.candidate)
+    if unasked := answers.select(None):
+        return (
+            f"a majority of the {count} seeds, and at least {election.expected} processes, must elect a"
+            f" founder: {start}, and {EXPECT_RULE}. The lowest running seed logs which are missing{suspect}"
+        ) * (len(unasked) < len(contacts.next_seeds))
     if 2 * seeds + contacts.wins_ties <= count:
         return f"a majority of the seeds must elect a founder, but too few answer: {start}"
     if contacts.is_seed and (running := len(election.seen) + 1) < election.expected:
         return (
             f"{election.expected} processes must elect a founder (bootstrap_expect), but only {running} take"
-            f" part: {start}, or lower bootstrap_expect"
+            f" part: {start}, or lower bootstrap_expect to a majority of the listed voters"
         )
     return (
         f"they have elected no founder: {start + ', or ' if missing else ''}restart all processes with the"
-        " same release, seeds and bootstrap_expect, and let a seed vote"
+        f" same release, seeds and bootstrap_expect, let a seed vote, and {EXPECT_RULE}{suspect}"
     )
 
 

@@ -118,4 +118,4 @@ def test_a_process_that_cannot_found_gives_up_among_foreign_seeds():
 
 
 def test_the_advised_majority_includes_a_process_that_omits_itself():
-    assert create(dict.fromkeys((0, 2, 3), OUTSIDE), expected=1).explain(0.0).endswith("bootstrap_expect=3")
+    assert "bootstrap_expect=3 " in create(dict.fromkeys((0, 2, 3), OUTSIDE), expected=1).explain(0.0)
