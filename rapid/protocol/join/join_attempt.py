@@ -14,7 +14,7 @@ from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, Contacts, TrustedC
 from rapid.protocol.join.founding import Founding
 from rapid.protocol.join.join_round import JoinRound
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
-from rapid.protocol.join.pacing import Pacing
+from rapid.protocol.join.pacing import JoinPacing, Role
 from rapid.protocol.join.phases import Asked, Asking, Fetching, Observed, Phase, Target, Waiting, Withdrawing
 from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.join.timeouts import wait_in_crowd
@@ -34,7 +34,7 @@ from rapid.protocol.recovery.roll_call import RollCall
 
 OBSERVER_WAIT = 3
 """How long a joiner waits for its observers, in ``join_attempt_timeout``."""
-SELF_CHECKS = 10
+BALANCER_RETRIES = 10
 """How often a process asks a seed again that has led to itself. If a balancer hides one other replica that
 long, as once in 2,000 starts, the process founds a cluster, which merges during its embargo."""
 
@@ -83,7 +83,7 @@ class JoinAttempt:
         self._began, self._founds = now, founds
         election = BootstrapElection(member.endpoint, expected if founds else 1, settings)
         self.founding = Founding(context, self._contacts, election, is_eligible=founds and member.votes)
-        self._pacing = Pacing(context, self._contacts, election)
+        self._pacing = JoinPacing(context, self._contacts, election)
         self._has_asked_all = False
         """Whether the last round was whole."""
         self._progress = (0, 0)
@@ -279,13 +279,13 @@ class JoinAttempt:
 
     def on_requested(self, request: JoinRequest, now: float) -> JoinStatus:
         """Return the status for another joiner's request: a vote for it as founder, or NOT_A_MEMBER."""
-        caller = request.sender
+        seed = request.sender
         if self._pacing.on_requested(request, now):
-            has_answered = self._contacts.answers.get(caller) in (Answer.OUTSIDE, Answer.HESITANT)
-            if self._asking.awaits(caller) and self._phase_at(now) is self._asking:  # it is busy, but runs
+            has_answered = self._contacts.answers.get(seed) in (Answer.OUTSIDE, Answer.HESITANT)
+            if self._asking.awaits(seed) and self._phase_at(now) is self._asking:  # it is busy, but runs
                 self._schedule(self._pacing.extend_wait(self._asking, now), now)
-            elif not (has_answered or self._asking.awaits(caller)):
-                self._ask_first(caller, now)  # to be in its crowd
+            elif not (has_answered or self._asking.awaits(seed)):
+                self._ask_first(seed, now)  # to be in its crowd
         return self.founding.vote(request, now) if self._founds else JoinStatus.NOT_A_MEMBER
 
     def on_replied(self, reply: JoinReply, now: float) -> Outcome | None:
@@ -313,7 +313,7 @@ class JoinAttempt:
         if reply.node_id == self.member.node_id:
             if asked is not None and asked.seed in self._contacts.next_seeds:
                 # the seed is another address of this process, or a balancer that also leads to others
-                self._asking.round.repeat(asked.seed, SELF_CHECKS)
+                self._asking.round.repeat(asked.seed, BALANCER_RETRIES)
                 self._contacts.record_own_address(asked.seed)
                 self._pacing.on_discovered(now)
             self._ask_next_now(now)
@@ -516,15 +516,17 @@ class JoinAttempt:
         return None
 
     def _ask_next(self, now: float) -> None:
-        """Ask the next peer. A caller asks the whole round, and so does a candidate, since votes expire."""
+        """Ask the next peer. A broadcaster asks the whole round, as does a candidate, since votes expire."""
         asking, pacing, contacts = self._asking, self._pacing, self._contacts
-        waits, is_calling = pacing.is_waiting(now), pacing.is_calling(asking, now)
+        role = pacing.find_role(now)
+        # the first request goes to one seed, which is enough if a cluster is running
+        waits, broadcasts = role is Role.WAITER, role is Role.BROADCASTER and asking.attempt > 0
         is_candidate = self.founding.is_candidate(now) and not waits
-        if is_calling and not self._has_asked_all:
+        if broadcasts and not self._has_asked_all:
             asking.reset_backoff()
         if pacing.wants_look_up(asking):
             self._outbox.put(Discover())
-        for _ in range(len(asking.round) if is_calling or is_candidate else 1):
+        for _ in range(len(asking.round) if broadcasts or is_candidate else 1):
             contacts.answers.on_asked(seed := asking.ask_next(now))
             self._send_request(seed, asking.attempt, waits=waits, is_candidate=is_candidate)
         self._schedule(now + pacing.wait_for_seed(asking, seed, now), now)

@@ -1,18 +1,15 @@
 """Whom a joiner asks next, and how long it waits for the answer.
 
-A joiner asks its seeds in *rounds*, each seed when the one before has answered or is slow. If a whole cluster
-did that with a long list, every process would connect to every other. So at a first join with a long list:
+A joiner asks its seeds in *rounds*. If a whole cluster did that with a long list, every process would connect
+to every other. So at a first join with a long list:
 
 1. The seeds have the *order* in which they may found a cluster: by address in an election, and otherwise as
-   listed. A joiner's *rank* is the number of seeds before it.
-2. A *caller* asks all seeds at once. Only a caller founds a cluster, and only after a whole round.
-3. Every other joiner *waits*: it asks slowly, and ends its round at the first answer. Its rounds begin in
-   turn at the earliest caller, and at the seed after itself, which may be in a cluster.
-4. The first seed calls at once, and any other when no earlier seed has asked it for a while. As each waiting
-   seed asks the next running one, only the earliest takes over.
-5. A seed that is in a crowd refers those that wait at it there, so that one view admits them all.
-6. A candidate with an older list counts only the new seeds that ask it. So in an election, a seed that nobody
-   calls *searches* the front of the list, a little further each time.
+   listed. A joiner's *rank* is the number of seeds before it. A *client* is no seed, and has the last rank.
+2. The first seed broadcasts, and the others wait (see :class:`Role`). A waiter takes its *turn* to broadcast
+   when no earlier seed has asked it for a while. As each asks the next running seed, only the earliest does.
+3. A seed that is in a crowd refers its waiters there, so that one view admits them all.
+4. A candidate with an older list counts only the new seeds that ask it. So in an election, a seed that hears
+   no broadcast *searches* the front of the list, a little further each time.
 
 docs/internals/design.md, "Who waits for whom", says what ends each wait. The constants count in
 ``join_attempt_timeout``.
@@ -21,6 +18,7 @@ docs/internals/design.md, "Who waits for whom", says what ends each wait. The co
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from math import inf, log2
 
 from rapid.overlay.member import Endpoint
@@ -32,19 +30,31 @@ from rapid.protocol.join.timeouts import wait_in_crowd
 from rapid.protocol.messages import JoinReply, JoinRequest
 
 LONG_LIST = 16
-"""With more other seeds than this, only callers ask them all."""
+"""With more other seeds than this, only broadcasters ask them all."""
 ROUND = 3
 """A short round and the pause after it. A running seed asks again within this time and its patience."""
 FIRST_WAIT, BACKOFF_FACTOR, MAX_SEED_WAIT = 0.25, 4, 4
 """The wait for one seed of a short list. At a client, it grows with each unanswered request."""
 WAIT_PER_LAG = 100
-"""A late timer or a slow refusal shows a crowded machine, on which an answer takes so many times as long."""
+"""Multiply a late timer or a slow refusal by this to estimate the response time on an overloaded host."""
 FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
 """If more than ``FEW_SEEDS`` seeds all seem dead, they share a wait of ``SWEEP``. Each gets at least
 ``SHORTEST_WAIT``."""
 
 
-class Pacing:
+class Role(Enum):
+    """How a joiner asks its seeds. Time alone turns a waiter into a broadcaster."""
+
+    SEQUENTIAL = auto()
+    """With a short list, or in a rejoin, it asks each seed when the one before has answered or is slow."""
+    WAITER = auto()
+    """It asks slowly, and ends each round at the first answer. Its rounds begin alternately at the
+    broadcaster, and at the seed after itself, which may be in a cluster."""
+    BROADCASTER = auto()
+    """It asks all seeds at once, and may found a cluster after a whole round."""
+
+
+class JoinPacing:
     """Orders the peers of a joiner's rounds, and computes its waits, in seconds."""
 
     def __init__(self, context: Context, contacts: Contacts, election: BootstrapElection) -> None:
@@ -52,25 +62,33 @@ class Pacing:
         self._election, self._is_electing = election, election.expected > 1
         self._timeout = context.settings.join_attempt_timeout
         self._is_first_join = context.configuration is None
+        self.is_busy = False
+        """Whether a seed has reported a crowd, or has answered after the timeout."""
+        # These decide the role. A sequential joiner has no places, and the rank 0.
         self._places: dict[Endpoint, int] = {}
-        """The other seeds in their order, if the list is long."""
+        """The other seeds, each with its index in their order."""
         self._rank = 0
+        self._quiet_from = -inf
+        """When the silence of the earlier seeds begins. A later time makes a broadcaster wait again."""
         self._draw = 0.0
-        """A random fraction, which keeps clients apart. They all have the last rank."""
-        self._caller: Endpoint | None = None
+        """A random fraction that spreads the clients' turns, and the seeds that they ask first."""
+        # Only a waiter acts on these. A broadcaster updates them, in case it waits again.
+        self._broadcaster: Endpoint | None = None
+        """The seed to wait at: the earliest that has broadcast, the last referral, or else the first."""
         self._referral: Endpoint | None = None
-        self._called_at = self._quiet_from = self._searched_at = -inf
+        self._broadcast_at = self._searched_at = -inf
         self._search_depth = 0
         """The answers of so many seeds at the front do not end a round."""
         self._last_heard: Endpoint | None = None
-        self._wait = FIRST_WAIT
-        self._silent_since = inf
         self._unanswered: dict[Endpoint, float] = {}
-        """Since when this process has waited at the first seed without an answer."""
+        """Since when the seed to wait at has not answered."""
         self.slowest = 0.0
         """The longest such wait that an answer has ended."""
-        self.is_busy = False
-        """Whether a seed has reported a crowd, or has answered after the timeout."""
+        # Only the other two roles act on these.
+        self._wait = FIRST_WAIT
+        """A client's wait for its next seed."""
+        self._silent_since = inf
+        """Since when no seed of this round has answered."""
 
     # -- whom to ask
 
@@ -85,19 +103,17 @@ class Pacing:
 
     @property
     def _turn(self) -> float:
-        """The time from which this process is a caller."""
+        """The time from which this process broadcasts: one doubling of the rank adds half a timeout."""
         if not self._rank:
-            return self._quiet_from if self.is_long else inf
+            return self._quiet_from
         stagger = log2((self._rank + 1) / 2) / 2 + self.is_client * self._draw * 2
         return self._quiet_from + 2 * self._patience + stagger * self._timeout
 
-    def is_waiting(self, now: float) -> bool:
-        """Return whether this process leaves it to a caller to ask all seeds."""
-        return self.is_long and now < self._turn
+    def find_role(self, now: float) -> Role:
+        return Role.SEQUENTIAL if not self.is_long else Role.WAITER if now < self._turn else Role.BROADCASTER
 
-    def is_calling(self, asking: Asking, now: float) -> bool:
-        """Return whether to ask the rest of the round at once. A running cluster needs only one request."""
-        return now >= self._turn and asking.attempt > 0
+    def is_waiting(self, now: float) -> bool:
+        return self.find_role(now) is Role.WAITER
 
     def wants_look_up(self, asking: Asking) -> bool:
         """Return whether a seed's first request is slow, which it may be because the list is filling up."""
@@ -115,18 +131,18 @@ class Pacing:
         self._places = {seed: place for place, seed in enumerate(order)}
         self._expect_crowd(len(order))
         if not self._rank and now >= self._quiet_from:
-            self._quiet_from = -inf  # it stays a caller when a witness moves silent seeds before it
+            self._quiet_from = -inf  # it keeps broadcasting when a witness moves silent seeds before it
 
     def on_requested(self, request: JoinRequest, now: float) -> bool:
-        """Handle another joiner's request, and return whether it is the call of the seed to wait at."""
+        """Handle another joiner's request, and return whether it is the broadcast of the seed to wait at."""
         seed, interval = request.sender, ROUND * self._timeout
         place = self._places.get(seed, inf)
         if place >= self._rank or (request.abstains and self._context.member.votes):
             return False
-        self.postpone(now + interval)
-        if request.waits or (now < self._called_at + interval and place > self._places[self._first]):
-            return False
-        self._caller, self._called_at, self._search_depth = seed, now, 0
+        self.postpone(now + interval)  # an earlier seed is alive, so delay our own turn to broadcast
+        if request.waits or (now < self._broadcast_at + interval and place > self._places[self._first]):
+            return False  # of two broadcasters, stay at the earlier, to which the other will yield
+        self._broadcaster, self._broadcast_at, self._search_depth = seed, now, 0
         return True
 
     def try_referral(self, asking: Asking, reply: JoinReply, now: float) -> bool:
@@ -135,7 +151,7 @@ class Pacing:
             return False
         if member == self._referral or asking.awaits(member):
             return False
-        self._caller = self._referral = member
+        self._broadcaster = self._referral = member
         self.postpone(now)
         asking.round.put_first(reply.sender)
         return True
@@ -160,20 +176,20 @@ class Pacing:
 
     def _order_long_list(self, now: float) -> list[Endpoint]:
         order, is_client = list(self._places), self.is_client
-        search_at = max(self._called_at, self._searched_at) + ROUND * self._timeout + 2 * self._patience
+        search_at = max(self._broadcast_at, self._searched_at) + ROUND * self._timeout + 2 * self._patience
         if self._is_electing and not is_client and now > search_at:
             self._searched_at, self._search_depth = now, self._search_depth + FEW_SEEDS
             return order
         following = _rotate(order, int(self._draw * len(order)) if is_client else self._rank)
         if self._last_heard == self._first or (is_client and self._last_heard is None):
             return following
-        # no caller knows of a client, which therefore looks for the first running seed
+        # no broadcaster knows of a client, which therefore looks for the first running seed
         return [self._first, *(order if is_client else following)]
 
     @property
     def _first(self) -> Endpoint:
         """The seed to wait at."""
-        return self._caller if self._caller in self._places else next(iter(self._places))
+        return self._broadcaster if self._broadcaster in self._places else next(iter(self._places))
 
     # -- how long to wait
 

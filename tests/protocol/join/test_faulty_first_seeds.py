@@ -44,7 +44,7 @@ class Start:
         [cluster_id] = {self.world.view_of(one).cluster_id for one in members}
         return cluster_id
 
-    def find_callers(self):
+    def find_broadcasters(self):
         """Return the processes that have sent enough requests to ask most of the others."""
         return [one for one, count in self.requests.items() if count > 0.75 * len(self.all)]
 
@@ -95,7 +95,7 @@ def test_the_others_elect_a_founder_while_the_first_seed_is_faulty(fault, size):
     fault(start)
     start.world.start(start.rest)
     start.expect_cluster(start.rest, 12)
-    assert size == SHORT or len(start.find_callers()) <= 3
+    assert size == SHORT or len(start.find_broadcasters()) <= 3
 
 
 @pytest.mark.parametrize("size", [SHORT, LONG])
@@ -108,7 +108,7 @@ def test_the_others_elect_a_founder_if_the_first_seed_cannot_be_theirs(first, si
     start = Start(size, 3, first=first)
     start.world.start()
     start.expect_cluster(start.rest if "votes" not in first else start.all, 12)
-    assert size == SHORT or len(start.find_callers()) <= 3
+    assert size == SHORT or len(start.find_broadcasters()) <= 3
 
 
 @pytest.mark.parametrize("size", [SHORT, LONG])
@@ -128,7 +128,7 @@ def test_few_processes_ask_everybody_when_several_first_seeds_are_dead(dead, sil
         start.world.isolate(start.all[:dead])
     start.world.start(living := start.all[dead:])
     start.expect_cluster(living, 12)
-    assert 1 <= len(start.find_callers()) <= 3
+    assert 1 <= len(start.find_broadcasters()) <= 3
 
 
 @pytest.mark.parametrize("size", [SHORT, LONG])

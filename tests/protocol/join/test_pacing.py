@@ -38,7 +38,7 @@ def find_turn(rank):
     return next(now for now, _, request in list_asked(joiner, 20 * WAIT) if not request.waits)
 
 
-def test_a_later_seed_asks_only_the_first_seed_and_its_neighbour_while_the_first_calls():
+def test_a_later_seed_asks_only_the_first_seed_and_its_neighbour_while_the_first_broadcasts():
     joiner, asked = behind_nine(), set()
     joiner.hears(2, OUTSIDE, 1, 0.0)
     for second in range(1, 40):
@@ -56,7 +56,7 @@ def test_seeds_take_over_from_silent_ones_in_the_order_of_their_ranks():
     assert 2 * WAIT <= turns[0] < turns[-1] < 6 * WAIT
 
 
-def test_a_caller_founds_a_cluster_only_after_it_has_asked_every_seed():
+def test_a_broadcaster_founds_a_cluster_only_after_it_has_asked_every_seed():
     joiner = Joiner(1, *LONG, founds=True)
     asked = [to for _, to, _ in list_asked(joiner, 20 * WAIT)]
     assert isinstance(joiner.outcome, FoundCluster)
@@ -90,7 +90,7 @@ def test_a_waiting_seed_asks_the_member_to_which_it_is_referred_at_once():
     assert joiner.next_request()[:2] == (0.1, at(30))
 
 
-def test_the_wait_for_a_slow_caller_counts_as_a_wait_for_the_crowd_but_not_that_for_its_cluster():
+def test_the_wait_for_a_slow_broadcaster_counts_as_a_wait_for_the_crowd_but_not_that_for_its_cluster():
     joiner = behind_nine()
     joiner.hears(2, OUTSIDE, 1, 1.5)
     joiner.is_referred(10.0)
