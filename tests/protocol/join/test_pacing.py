@@ -8,8 +8,10 @@ import pytest
 
 from rapid.protocol.join.outcome import FoundCluster
 from rapid.protocol.messages import JoinReply
+from rapid.protocol.outputs import Discover
 from tests.protocol.harness import at
 
+from .test_faulty_first_seeds import Start
 from .test_join_steps import OUTSIDE, WAIT, Joiner
 
 LONG = range(2, 40)
@@ -114,3 +116,41 @@ def test_a_request_to_the_first_seed_is_repeated_once_when_its_connection_times_
         JoinReply(neighbour, OUTSIDE, None, 0, attempt=request.attempt, referral=at(2)), 2.5
     )
     assert (neighbour, *joiner.next_request()[:2]) == (at(11), 2.5, at(2))
+
+
+def test_a_seed_whose_first_request_is_slow_uses_a_fuller_list_in_its_next_round():
+    joiner = Joiner(2, 3, 1, founds=True)
+    asked = []
+    while (now := joiner.attempt.due) < 10 * WAIT and at(4) not in asked:
+        joiner.attempt.wake(now)
+        for output in joiner.context.outbox.drain():
+            if isinstance(output, Discover):
+                joiner.attempt.on_discovered([*map(at, (4, 2, 3, 1))])
+            else:
+                asked.append(output.to)
+    assert asked == [at(3), at(4)], "a look-up after the round would come too late for the next"
+
+
+def test_a_broadcaster_finishes_its_round_at_once_when_a_witness_moves_silent_seeds_before_it():
+    joiner = Joiner(1, *LONG, founds=True)
+    joiner.attempt.on_discovered([*map(at, (*LONG[:9], 1, *LONG[9:]))])
+    assert [to for _, to, _ in list_asked(joiner, WAIT)] == [*map(at, LONG[1:])]
+
+
+def test_a_waiter_joins_only_the_crowd_of_the_earlier_of_two_broadcasters():
+    joiner = behind_nine()
+    joiner.is_asked(3, 0.1)
+    assert joiner.next_request()[1] == at(3)
+    joiner.is_asked(5, 0.2)
+    assert at(5) not in [to for _, to, _ in list_asked(joiner, 3 * WAIT)]
+
+
+def test_clients_find_the_candidate_that_needs_them_although_the_first_seed_is_down():
+    start = Start(24, expected := 25)
+    clients = [
+        start.world.add(f"x{number}:7400", seeds=start.all, expected=expected, cluster_name="shop")
+        for number in range(2)
+    ]
+    start.world.start(running := [*start.rest, *clients])
+    start.expect_cluster(running, 12)
+    assert not {*clients} & {*start.find_broadcasters()}
