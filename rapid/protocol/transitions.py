@@ -65,10 +65,7 @@ def follow_attempt(parts: Parts, attempt: JoinAttempt, outcome: Outcome | None, 
 
 
 def found(parts: Parts, rule: Rule, now: float, *, had_seeds: bool = True) -> None:
-    """Found a cluster of this process alone, if ``rule`` allows it.
-
-    ``had_seeds`` is false if its last cluster has ended while it still waited for seeds.
-    """
+    """Found a cluster of this process alone, if ``rule`` allows it."""
     if not rule.founds:
         return
     context, state = parts.context, parts.state
@@ -420,7 +417,7 @@ def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) ->
     assert context.configuration is not None, "it was a member"
     context.stats["clusters_replaced"] += 1
     parts.rivals.back_off(context.configuration.cluster_id, now)
-    had_seeds = not context.embargo.awaited_seeds
+    had_seeds = not context.embargo.awaited_seeds  # otherwise the next cluster must wait for as many
     stop(parts, now)
     context.identity.renew()
     context.identity.want(None)  # it may have asked to stop voting, but the only member has to vote

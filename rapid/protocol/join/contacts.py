@@ -295,7 +295,9 @@ class Contacts:
             )
         if self.is_seed and not me.votes:
             problems += f"; {me.endpoint} is a seed, but founds no cluster since it does not vote"
-        if not (self.reached_by or self.refused_by) and (alias := self._find_alias()):
+        aliases = (seed for seed, at in self.responders.items() if at not in (seed, self._me))
+        alias = next((seed for seed in aliases if self.answers.get(seed) is Answer.MEMBER), None)
+        if alias is not None and not (self.reached_by or self.refused_by):
             problems += (
                 f"; the member at {alias} advertises {self.responders[alias]}, and no member has probed this"
                 " process: check that it can reach that address, or correct that member's `advertise`"
@@ -305,11 +307,6 @@ class Contacts:
             if reached := [str(one) for one in self.reached_by if one not in self.refused_by]:
                 problems += f", although it was reached by {', '.join(reached)}"
         return Reason(problems, *map(decode, self.refused_by.values()))
-
-    def _find_alias(self) -> Endpoint | None:
-        """Return a seed at which a member has answered under another address."""
-        members = self.answers.select(Answer.MEMBER)
-        return next((one for one in members if self.responders.get(one, one) not in (one, self._me)), None)
 
     def _refusals(self) -> str:
         """Describe the observers that refused this process, grouped by reason; empty if there are none."""
