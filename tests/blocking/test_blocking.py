@@ -108,8 +108,9 @@ def test_the_iterator_of_changes_ends_with_the_member() -> None:
             assert versions.get(timeout=10) == 2
         assert versions.get(timeout=10) == 3
         ended = a.changes()
+        assert next(ended).view.version == 3
         threading.Timer(0.01, ended.close).start()
-        assert [change.view.version for change in ended if isinstance(change, ViewChange)] == [3]
+        assert [change for change in ended if isinstance(change, ViewChange)] == []
     assert versions.get(timeout=10) is None
     assert a.view.version == 3
 
