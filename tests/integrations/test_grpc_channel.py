@@ -433,9 +433,8 @@ async def test_a_longer_initial_backoff_is_kept() -> None:
     assert attempts[1] - attempts[0] > 1.4  # gRPC varies each pause by a fifth
 
 
-@pytest.mark.parametrize(
-    "options", [[], pytest.param([("grpc.initial_reconnect_backoff_ms", 900)], marks=SLOW)]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [[], [("grpc.initial_reconnect_backoff_ms", 900)]])
 async def test_the_pauses_between_attempts_to_reach_a_backend_do_not_grow(options: Any) -> None:
     attempts = await time_attempts(options, 6)
     # a busy machine stretches some pauses, but gRPC's own would all be longer by now

@@ -34,9 +34,10 @@ PATHS = {
     """,
     # All other paths too. These are the longer scenarios of whole clusters, and a test that needs protoc.
     LIBRARY: """
-        protocol/clusters protocol/join/test_damping.py protocol/recovery/test_absence.py
-        protocol/recovery/test_forced_by_mistake.py protocol/recovery/test_one_owner.py
-        protocol/recovery/test_restarted_majority.py proto/test_generated.py
+        protocol/clusters protocol/join/test_bootstrap_election.py protocol/join/test_damping.py
+        protocol/recovery/test_absence.py protocol/recovery/test_forced_by_mistake.py
+        protocol/recovery/test_one_owner.py protocol/recovery/test_restarted_majority.py
+        proto/test_generated.py
     """,
     # The manual, the releases' records, scans of the sources, and the repository's tools.
     PROJECT: """

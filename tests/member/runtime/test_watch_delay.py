@@ -12,7 +12,7 @@ import pytest
 import rapid
 from rapid.testing import virtual
 from tests.features.work.test_leftovers import find_warnings
-from tests.support.markers import SLOW
+from tests.support.markers import SLOW, slow_except
 from tests.support.waiting import wait_until
 
 SHORT = (0.0, 0.3, 1.0, 2.0, 2.9)
@@ -102,7 +102,9 @@ async def test_futures_of_any_duration_keep_order_and_pace(network, durations, c
             assert following - start > min(seconds, 3) - 0.001
 
 
-@pytest.mark.parametrize("callbacks", ["batch", "joined removed", "joined removed batch"])
+@pytest.mark.parametrize(
+    "callbacks", slow_except(["batch", "joined removed", "joined removed batch"], "joined removed")
+)
 @pytest.mark.parametrize("keeps_address", [False, True])
 @virtual
 async def test_slow_futures_keep_up_with_a_rolling_restart(network, callbacks, keeps_address):

@@ -4,6 +4,7 @@ import sys
 from contextlib import ExitStack, suppress
 
 import httpx
+import pytest
 
 from tests.support.ports import free_endpoints, free_ports
 from tests.support.processes import started
@@ -66,6 +67,7 @@ uvicorn.run(app, port=int(port), log_level="critical", timeout_graceful_shutdown
 """
 
 
+@pytest.mark.slow
 def test_replicas_that_start_and_restart_one_by_one_reach_both_peers(monkeypatch):
     monkeypatch.setenv("no_proxy", "*")
     ports, seeds = sorted(free_ports(3)), free_endpoints(3)

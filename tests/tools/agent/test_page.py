@@ -186,6 +186,7 @@ async def test_a_removal_is_promised_only_with_a_majority(
         await text(page, "#state", state)
 
 
+@pytest.mark.slow
 async def test_the_history_says_who_joined_left_and_failed() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(12))

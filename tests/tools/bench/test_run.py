@@ -216,6 +216,7 @@ def test_a_report_of_a_missing_file_is_an_error(tmp_path: Path, capsys: pytest.C
     assert "no such file" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_a_cluster_that_does_not_form_is_a_failed_run(tmp_path: Path) -> None:
     command = [*RUN, "bootstrap", "--nodes", "3", "--runs", "1", "--limit", "0.001"]
