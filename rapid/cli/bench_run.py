@@ -231,7 +231,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     add(
         "--keep-logs",
         action="store_true",
-        help="write the members' standard error beside the results, to bench-logs for bench.sqlite",
+        help="write the members' standard error next to the results, to bench-logs for bench.sqlite",
     )
     parser.set_defaults(action=_run)
 
