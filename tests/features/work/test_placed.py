@@ -155,6 +155,7 @@ async def test_a_member_can_leave_before_its_view_is_placed(
     await until(lambda: placement.asked[-1] == 2)
     await asyncio.wrap_future(stage.feed.close_priority())
     assert not work.running
+    await until(lambda: placement.cancelled)
     assert placement.cancelled == [2]
 
 
