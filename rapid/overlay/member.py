@@ -123,9 +123,9 @@ def _is_ipv6(host: str) -> bool:
     return True
 
 
-PROTOCOL_LEVEL = 8
+PROTOCOL_LEVEL = 9
 """The level of the protocol that this version speaks."""
-LEVEL_0_1, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, LEVEL_0_6, LEVEL_0_7 = range(2, 9)
+LEVEL_0_1, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, LEVEL_0_6, LEVEL_0_7, LEVEL_0_12 = range(2, 10)
 """The level of each release. Checks use the name of their feature; see docs/internals/design.md."""
 LEVEL_NON_VOTERS = LEVEL_UPDATES = LEVEL_0_1
 LEVEL_OFFERS = LEVEL_AGREED_VALUES = LEVEL_SEATS = LEVEL_SPONSORS = LEVEL_CONVERGECAST = LEVEL_0_2
@@ -136,6 +136,7 @@ LEVEL_LOCK_OFFERS = LEVEL_0_4
 LEVEL_CHECK_FLAGS = LEVEL_SICK_BACKENDS = LEVEL_STARVATION = LEVEL_0_5
 LEVEL_GATHERING = LEVEL_0_6
 LEVEL_ANNOUNCED_CROWDS = LEVEL_0_7
+LEVEL_OWN_REQUESTS = LEVEL_TAKEOVER = LEVEL_0_12
 SENDER_KEY = "rapid.sender"
 """In the metadata of a process that rings and leaders skip: it has joined only to send an adapter's messages,
 or it is sick. Version 0.4 knows this key, and so derives the same owners from a view with sick members."""
