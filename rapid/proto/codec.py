@@ -420,11 +420,12 @@ def _pack_lease_request(message: LeaseRequest) -> pb.LeaseRequest:
         version=message.version,
         number=message.number,
         duration=message.duration,
+        relay=message.relay,
     )
 
 
 def _unpack_lease_request(raw: pb.LeaseRequest, sender: Endpoint) -> LeaseRequest:
-    return LeaseRequest(sender, *_version_of(raw), raw.number, read_duration(raw.duration))
+    return LeaseRequest(sender, *_version_of(raw), raw.number, read_duration(raw.duration), raw.relay)
 
 
 def _pack_lease_query(message: LeaseQuery) -> pb.LeaseQuery:

@@ -438,16 +438,18 @@ class UpdateRequest(_message.Message):
     def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ...) -> None: ...
 
 class LeaseRequest(_message.Message):
-    __slots__ = ("cluster_id", "version", "number", "duration")
+    __slots__ = ("cluster_id", "version", "number", "duration", "relay")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     DURATION_FIELD_NUMBER: _ClassVar[int]
+    RELAY_FIELD_NUMBER: _ClassVar[int]
     cluster_id: bytes
     version: int
     number: int
     duration: float
-    def __init__(self, cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., number: _Optional[int] = ..., duration: _Optional[float] = ...) -> None: ...
+    relay: bool
+    def __init__(self, cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., number: _Optional[int] = ..., duration: _Optional[float] = ..., relay: _Optional[bool] = ...) -> None: ...
 
 class LeaseQuery(_message.Message):
     __slots__ = ("cluster_id", "version", "number", "duration")

@@ -331,7 +331,8 @@ class Snapshot:
 class LeaseRequest:
     """Asks a keeper for a lease on this version (docs/internals/ownership.md).
 
-    The answer repeats ``number``. All members must have the same ``duration``, in seconds.
+    The answer repeats ``number``. All members must have the same ``duration``, in seconds. With
+    ``relay``, the receiver passes on a lease of its own, and does not become a keeper.
     """
 
     sender: Endpoint
@@ -339,6 +340,7 @@ class LeaseRequest:
     version: int
     number: int
     duration: float
+    relay: bool = False
 
 
 @dataclass(slots=True)

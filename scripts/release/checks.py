@@ -37,6 +37,7 @@ CHECKS = {
     "crossed": _worlds("crossed", 6, "--replay 10"),
     "locks": _worlds("locks", 6),
     "leases": _worlds("leases", 2),
+    "spikes": _worlds("spikes", 10),
     "hundreds": _worlds("large", 15),
     "containers": _worlds("containers", 6, "--platform api"),
     "planned": _worlds("planned", 3),

@@ -238,7 +238,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
         Restarted: whole(Restarted, me, node_ids),
         Leaving: whole(Leaving, me, node_ids, cluster_ids, versions),
         UpdateRequest: whole(UpdateRequest, me, members, cluster_ids, versions),
-        LeaseRequest: whole(LeaseRequest, me, cluster_ids, versions, _words, seconds),
+        LeaseRequest: whole(LeaseRequest, me, cluster_ids, versions, _words, seconds, st.booleans()),
         LeaseQuery: whole(LeaseQuery, me, cluster_ids, versions, _words, seconds),
         LeaseGrant: whole(
             LeaseGrant, me, cluster_ids, versions, _words, st.booleans(), st.booleans(), seconds, _words

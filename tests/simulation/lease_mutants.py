@@ -15,6 +15,7 @@ from rapid.protocol.lease import keeper, own_lease, ownership
 from rapid.protocol.lease.keeper import LeaseKeeper
 from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.lease.ownership import Ownership
+from rapid.protocol.lease.relay import Relay
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import Lease
 
@@ -33,10 +34,10 @@ def lease_counts_from_the_answer(plant: pytest.MonkeyPatch) -> None:
     """Duration: a lease begins when its answer comes."""
     real = OwnLease.on_answered
 
-    def answered(lease: OwnLease, message: Lease, now: float) -> bool:
+    def answered(lease: OwnLease, message: Lease, now: float, **options: bool) -> bool:
         if message.number in lease._sent:
             lease._sent[message.number] = now
-        return real(lease, message, now)
+        return real(lease, message, now, **options)
 
     plant.setattr(OwnLease, "on_answered", answered)
 
@@ -58,6 +59,19 @@ def keeper_conceals_the_age(plant: pytest.MonkeyPatch) -> None:
         return to, lease
 
     plant.setattr(LeaseKeeper, "_answer", answer)
+
+
+def relay_conceals_the_age(plant: pytest.MonkeyPatch) -> None:
+    """Age: a neighbour passes its lease on as if it had just asked for it."""
+    real = Relay._answer
+
+    def answer(relay: Relay) -> None:
+        relay._waiting = {
+            member: (number, token, -inf) for member, (number, token, _) in relay._waiting.items()
+        }
+        real(relay)
+
+    plant.setattr(Relay, "_answer", answer)
 
 
 def later_leases_prolong_lost_work(plant: pytest.MonkeyPatch) -> None:
@@ -177,6 +191,7 @@ LEASE_MUTANTS = (
     lease_counts_from_the_answer,
     drift_is_ignored,
     keeper_conceals_the_age,
+    relay_conceals_the_age,
     later_leases_prolong_lost_work,
     work_goes_on_over_a_gap,
     releases_before_work_has_ended,

@@ -10,6 +10,7 @@ from rapid.simulation.random_worlds.owning import Owning
 from tests.protocol.lease import test_leasing as leases
 from tests.protocol.lease import test_own_lease as own
 from tests.protocol.lease import test_ownership as rules
+from tests.protocol.lease import test_relay as relays
 from tests.support.markers import slow_except
 
 from . import lease_mutants as mutants
@@ -25,6 +26,7 @@ DIRECTED: list[tuple[Mutant, Callable[[], None]]] = [
         leases.test_a_lease_counts_from_its_request_however_late_the_answer_comes,
     ),
     (mutants.keeper_conceals_the_age, leases.test_a_lease_counts_from_the_question_to_the_voters),
+    (mutants.relay_conceals_the_age, relays.test_a_relayed_lease_ends_no_later_than_one_of_the_keeper),
     (
         mutants.work_goes_on_over_a_gap,
         lambda: rules.test_after_skipped_versions_all_work_ends_and_begins_anew(rules.settled()),

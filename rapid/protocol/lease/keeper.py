@@ -52,13 +52,19 @@ Sends = list[tuple[Endpoint, LeaseQuery | Lease]]
 """Messages with their recipients, which may include this member."""
 
 
+def order_voters(view: Configuration) -> list[Endpoint]:
+    """Return the voters in the order in which they become keepers. Few joiners change its beginning."""
+    voting = sorted((member for member in view.members if member.votes), key=lambda voter: voter.node_id)
+    return [voter.endpoint for voter in (*voting, *view.seats)]
+
+
 class LeaseKeeper:
     """Collects the voters' lease grants in one epoch, and answers all members' lease requests from them.
 
     Its methods return the messages to send. ``number`` must be random, because answers to an earlier process
     at this address may still arrive. ``settled`` is true once all members have stopped the work that the
     current version does not assign to them, and no former member holds a lease. ``due`` is the next time to
-    :meth:`wake`.
+    :meth:`wake`. If the view ``has_sentinels``, a fallback keeper begins by querying all members.
     """
 
     def __init__(
@@ -68,7 +74,10 @@ class LeaseKeeper:
         duration: float,
         number: int,
         joined: Iterable[Endpoint] = (),
+        *,
+        has_sentinels: bool = False,
     ) -> None:
+        self._has_sentinels = has_sentinels
         self._joined = set(joined)
         """The members that this version has admitted, until their first request."""
         self._me = me
@@ -77,6 +86,8 @@ class LeaseKeeper:
         # start with this member, so that its own grant counts and different keepers ask different voters
         at = configuration.voter_index(me) or 0
         self._voters = (*configuration.voters[at:], *configuration.voters[:at])
+        if has_sentinels:  # each query shows them that this keeper is alive
+            self._voters = tuple(sorted(order_voters(configuration), key=me.__ne__))
         self._not_installed = set(configuration.endpoints)
         self._unreleased = dict.fromkeys(configuration.endpoints)
         self._former_until = inf
@@ -100,7 +111,8 @@ class LeaseKeeper:
         self._in_window: set[Endpoint] = set()
         self._heard_at = -inf
         """When the last message was handled. While they keep coming, missing answers may be queued."""
-        self._grants = 0
+        self._grants = self._answered = 0
+        """The voters that have granted the latest query, and those that have answered it, as bitmaps."""
         self._granted_at = -inf
         """When the voters were asked for the newest lease that a majority has granted."""
         self.due = inf
@@ -115,7 +127,10 @@ class LeaseKeeper:
         self._heard_at = now
         fresh = now - FRESH * self._duration
         is_complete = self._granted_at == self._asked_at
-        if self._asked_at < (fresh if is_complete else now - LONGEST_ROUND * self._duration):
+        # a new round would discard the grants that are on their way, and queue up behind them
+        is_slow = self._has_sentinels and self._answered.bit_count() < classic_quorum(len(self._voters))
+        longest = self._duration * (1.0 if is_slow else LONGEST_ROUND)
+        if self._asked_at < (fresh if is_complete else now - longest):
             self._waiting[sender] = None
             return self._ask(now)
         # a joiner may have been queried before it had any view, and only members keep an early query
@@ -137,9 +152,10 @@ class LeaseKeeper:
         self._heard_at = now
         sends += self._paced(())
         index = self._configuration.voter_index(grant.sender)
-        if grant.granted and grant.number == self._number and index is not None:
-            self._grants |= 1 << index
-            if self._grants.bit_count() >= classic_quorum(self._configuration.voter_count):
+        if grant.number == self._number and index is not None:
+            self._answered |= 1 << index
+            self._grants |= grant.granted << index
+            if grant.granted and self._grants.bit_count() >= classic_quorum(self._configuration.voter_count):
                 self._granted_at = self._asked_at
                 waiting, self._waiting = self._waiting, {}
                 sends += map(self._answer, waiting)
@@ -185,9 +201,11 @@ class LeaseKeeper:
         """
         self._number += 1
         spare, wait = (0, SOONER) if len(self._voters) <= FEW_VOTERS else (SPARE, 1.0)
-        if self._me != self._configuration.first_voter and now > self._asked_at + self._duration / 2:
+        is_stand_in = self._me != self._configuration.first_voter
+        if is_stand_in and now > self._asked_at + self._duration / 2:
             spare = SPARE_OF_STAND_IN
-        self._asked_at, self._grants = now, 0
+        takes_over = self._has_sentinels and is_stand_in and now > self._asked_at + 2 * self._duration
+        self._asked_at, self._grants, self._answered = now, 0, 0
         self._repeats, self.due = 0, now + wait * ASK_AGAIN_AFTER * self._duration
         # voters that missed the last round may have failed, so they go last
         self._voters = tuple(sorted(self._voters, key=self._silent.__contains__))
@@ -202,6 +220,11 @@ class LeaseKeeper:
         sends = self._queries(voters) + self._paced(one for one in releasers if one not in voters)
         self._in_window.update(voter for voter in voters if voter in releasers)
         asked = {endpoint for endpoint, _ in sends}
+        if takes_over:  # they know no other keeper, and dead members would keep the window shut
+            others = [one for one in self._configuration.endpoints if one not in asked]
+            sends += self._queries(others)
+            asked.update(others)
+            self._queued.clear()
         self._not_asked = tuple(voter for voter in self._voters[first:] if voter not in asked)
         return sends
 

@@ -14,8 +14,9 @@ view change. It renews less often while requests queue up at the keeper, which i
 keeper's answers with the fastest recent one. Up to ``FEW`` members cause no queue, so they keep their pace:
 their slow answers come from a busy member.
 
-A member that cannot reach any voter asks a neighbour in the overlay to act as its keeper. The neighbour
-declines while its own request is unanswered, because the voters may then be overloaded already.
+Up to ``FEW`` members ask other keepers when an answer is late. A member that cannot reach any voter asks a
+neighbour in the overlay to act as its keeper. The neighbour declines while its own request is unanswered.
+Among more members, further keepers could overload the cluster; see ``takeover.py`` and ``relay.py``.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from collections.abc import Mapping, Sequence
 from itertools import chain, zip_longest
 from math import inf
 from random import Random
+from typing import NamedTuple
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
@@ -33,12 +35,14 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import (
     LEVEL_LEASE_RELAYS,
     LEVEL_STARVATION,
+    LEVEL_TAKEOVER,
     ClusterId,
     Endpoint,
     NodeId,
 )
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.durations import Durations
+from rapid.protocol.lease.keeper import LONGEST_ROUND, order_voters
 from rapid.protocol.messages import Lease, LeaseRequest
 
 RENEW_AFTER = 0.34
@@ -82,6 +86,21 @@ REQUESTS = 8
 """The number of recent requests whose answers are still accepted."""
 
 
+class Answer(NamedTuple):
+    """A keeper's last answer: its number, the seconds that it took, and when it came."""
+
+    number: int = 0
+    took: float = 0.0
+    at: float = -inf
+    fastest: float = inf
+    """The seconds that the keeper needs without a queue: for the way there and back, and for a round."""
+
+
+def has_sentinels(view: Configuration) -> bool:
+    """Return whether only a few members of this view may ask further keepers."""
+    return view.size > FEW and view.level >= LEVEL_TAKEOVER
+
+
 class OwnLease:
     """The lease of one process. ``until`` is its end, by the clock of this process.
 
@@ -112,19 +131,24 @@ class OwnLease:
         self._made_last_call = False
         self.joined: Sequence[Endpoint] = ()
         """The members that the current version has admitted."""
-        self._stand_in: Endpoint | None = None
-        """The fallback keeper that provided the last lease, until the first voter answers again."""
-        self._queried_at = -inf
+        self.waits_since = self._asked_at = -inf
+        """When the first unanswered request was sent, and the last one to the keeper."""
+        self._was_paused = False
+        """Whether the first unanswered request was long overdue."""
+        self.expects_answer = True
+        """False if a vote or a witness explains why the last request is unanswered."""
+        self.stand_in: Endpoint | None = None
+        """The fallback keeper that serves this member, until the first voter answers again."""
+        self.queried_at = -inf
         self._unanswered = 0
         """The number of consecutive requests without a timely answer."""
         self._excused = 0
         """How many of them say nothing about their keeper."""
         self._slowest = 0.0
         """The slowest recent answer in seconds, decaying by ``FORGET``."""
-        self._took, self._answered_at = 0.0, -inf
-        """The seconds that the last answer took, and when it came."""
-        self._fastest = BoundedDict[Endpoint, float](MOST_KEEPERS)
-        """The seconds that each keeper needs without a queue: for the way there and back, and for a round."""
+        self._took = 0.0
+        """The seconds that the last answer took."""
+        self._answers = BoundedDict[Endpoint, Answer](MOST_KEEPERS)
         self._rest = 0.0
         """The least seconds between two renewals that the keeper's queue asks for, decaying by ``FORGET``."""
         self._numbers: int | None = None
@@ -193,30 +217,62 @@ class OwnLease:
     ) -> tuple[Sequence[Endpoint], LeaseRequest]:
         """Return the keepers to ask and the next request.
 
-        All members begin with the first voter, so that the voters are asked once for all. Each further
-        attempt asks the next keeper, and several voters while there is a lease to save. A member that
+        All members begin with the first voter, so that the voters are asked once for all. A member that
         ``has_voted`` for a change expects no answer, and leaves the voters their time for the decision. Nor
         does one of many that ``awaits_witness``, where each further keeper would connect to all in vain.
         """
         view = self._configuration
         assert view is not None, "only a member asks for a lease"
+        if has_sentinels(view):
+            self.expects_answer = not (has_voted or awaits_witness)
+            asked = self._list_known_keepers(view, now)
+        else:
+            asked = self._try_keepers(view, now, has_voted, awaits_witness)
+        request = LeaseRequest(self._me, view.cluster_id, view.version, self.number(now), self.duration)
+        return list(dict.fromkeys(asked)), request
+
+    def _list_known_keepers(self, view: Configuration, now: float) -> list[Endpoint]:
+        """Return the first voter and its stand-in, unless they may still be working on the last request."""
+        self._made_last_call |= now >= self._last_call
+        patience = min(max(LONGEST_ROUND * self.duration, 2 * self._slowest), self.duration)
+        if self._unanswered and now < self._asked_at + patience:
+            return []
+        self._asked_at = now
+        return [one for one in (view.first_voter, self.stand_in) if one is not None and one in view]
+
+    def list_relays(self, view: Configuration, now: float) -> list[Endpoint]:
+        """Return the neighbours to ask for their lease: one for each retry."""
+        subjects = [one for one in dict.fromkeys(view.subjects(self._me)) if one != view.first_voter]
+        if self._was_paused and now < self.until:
+            return subjects  # there is no time left to try them in turn
+        if self._unanswered < 2:
+            return []
+        subjects.sort(key=view.votes)  # this member may be cut off from the voters alone
+        return [subjects[(self._unanswered - 2) % len(subjects)]] if subjects else []
+
+    def _try_keepers(
+        self, view: Configuration, now: float, has_voted: bool, awaits_witness: bool
+    ) -> list[Endpoint]:
+        """Return the keepers to ask in a view without sentinels.
+
+        Each further attempt asks the next keeper, and several voters while there is a lease to save.
+        """
         if awaits_witness and view.size > FEW and now >= self.until:
             self._excused = self._unanswered
         attempt = self._unanswered - self._excused
         if attempt:
             keepers = self._order_keepers(view)
             # the keepers before the last helpful one have probably failed
-            tried = keepers.index(self._stand_in) if self._stand_in in keepers else 0
+            tried = keepers.index(self.stand_in) if self.stand_in in keepers else 0
             asked = [keepers[(tried + attempt) % len(keepers)]]
         else:  # most epochs need no other, and so no sorted list
             asked = [view.first_voter]
-        if self._stand_in is not None and self._stand_in in view and not attempt:
-            asked.append(self._stand_in)
+        if self.stand_in is not None and self.stand_in in view and not attempt:
+            asked.append(self.stand_in)
         is_urgent = (attempt and not has_voted) or now >= self._last_call
-        if now < self.until and is_urgent and not self._is_congested:
+        if now < self.until and is_urgent and not self.is_congested:
             asked += self._list_further_voters(view, now)
-        request = LeaseRequest(self._me, view.cluster_id, view.version, self.number(now), self.duration)
-        return list(dict.fromkeys(asked)), request
+        return asked
 
     def _list_further_voters(self, view: Configuration, now: float) -> Sequence[Endpoint]:
         """Return the extra voters to ask simultaneously: at most a minority, besides the first keeper."""
@@ -227,7 +283,7 @@ class OwnLease:
         return [one for one in self._order_keepers(view) if view.votes(one)][1 : min(enough, most)]
 
     @property
-    def _is_congested(self) -> bool:
+    def is_congested(self) -> bool:
         """Whether the keeper has a queue, to which more keepers would only add their queries."""
         return self._rest > 2 * SHORTEST_REST * self.duration
 
@@ -237,7 +293,7 @@ class OwnLease:
 
         Infinite if that has been tried for this lease, or the keeper is congested.
         """
-        return inf if self._made_last_call or self._is_congested else self.until - LAST_CALL * self.duration
+        return inf if self._made_last_call or self.is_congested else self.until - LAST_CALL * self.duration
 
     def _order_keepers(self, view: Configuration) -> Sequence[Endpoint]:
         """Return the keepers in the order in which they are tried.
@@ -247,8 +303,7 @@ class OwnLease:
         """
         if self._keepers:
             return self._keepers
-        voting = sorted((member for member in view.members if member.votes), key=lambda voter: voter.node_id)
-        first, *voters = (voter.endpoint for voter in (*voting, *view.seats))
+        first, *voters = order_voters(view)
         neighbours = []
         if not view.all_vote and view.level >= LEVEL_LEASE_RELAYS:
             neighbours = [one for one in dict.fromkeys(view.subjects(self._me)) if not view.votes(one)]
@@ -257,6 +312,9 @@ class OwnLease:
 
     def number(self, now: float) -> int:
         """Return the number for a new lease request, record its send time, and schedule its retry."""
+        if not self._unanswered:
+            self.waits_since = self._asked_at = now
+            self._was_paused = now > self.due + LAST_CALL * self.duration
         self._unanswered += 1
         number = self._numbers = 1 + (
             self._rng.getrandbits(NUMBER_BITS) if self._numbers is None else self._numbers
@@ -264,23 +322,31 @@ class OwnLease:
         self._sent[number] = now
         while len(self._sent) > REQUESTS:
             del self._sent[next(iter(self._sent))]
+        self.due = now + backoff(self.retry_after(now), self._unanswered - 1, self.duration)
+        if now < self.until:  # also at once: after a pause, this may answer a keeper that has failed since
+            self.due = min(self.due, max(now, self._last_call))
+        return number
+
+    def retry_after(self, now: float) -> float:
+        """Return the seconds for which the answer to a request that is sent now is not late."""
         # the keeper answers all members at about the same time
         least = (RETRY_AFTER + RETRY_SPREAD * min(1.0, self._size / MANY)) * self.duration
         first = min(max(least, 2 * self._slowest), self.duration)
         if now < self.until:  # one slow answer must not put the next attempt off until the lease has ended
             first = min(first, max(least, (self.until - now) / 3))
-        self.due = now + backoff(first, self._unanswered - 1, self.duration)
-        if now < self.until:  # also at once: after a pause, this may answer a keeper that has failed since
-            self.due = min(self.due, max(now, self._last_call))
-        return number
+        return first
+
+    def sent_at(self, number: int) -> float:
+        """Return when this recent request was sent."""
+        return self._sent[number]
 
     def on_queried(self, now: float) -> None:
         """Record that a keeper has asked this member for a grant."""
-        self._queried_at = now
+        self.queried_at = now
 
     def is_needed(self, now: float) -> bool:
         """Return whether this member or another one is known to depend on leases."""
-        return self.used or now < self._queried_at + self.duration
+        return self.used or now < self.queried_at + self.duration
 
     @property
     def is_waiting(self) -> bool:
@@ -303,7 +369,7 @@ class OwnLease:
         """Skip this renewal, and check again after one lease."""
         self.due = now + self.duration
 
-    def on_answered(self, lease: Lease, now: float) -> bool:
+    def on_answered(self, lease: Lease, now: float, *, is_relayed: bool = False) -> bool:
         """Extend the lease by a keeper's answer, and return whether the answer was accepted.
 
         It is accepted if it matches a recent request of this epoch, and the member still uses leases.
@@ -313,32 +379,45 @@ class OwnLease:
             return False
         until = sent - lease.age + at_most(self.duration)
         if lease.sender == view.first_voter:
-            self._stand_in = None
+            self.stand_in = None
         # a longer lease from before a shorter duration must not stop the renewals
         is_news = until > self.until or self.until > now + self.duration
-        if is_news or (self._unanswered and lease.number == self._numbers):
-            if self._unanswered and lease.sender != view.first_voter:
-                self._stand_in = lease.sender
+        is_first = lease.number > self._answers.get(lease.sender, Answer()).number
+        is_awaited = self._unanswered and (is_news or lease.number == self._numbers)
+        if is_awaited or (is_news and not is_relayed):
+            if self._unanswered and lease.sender != view.first_voter and not is_relayed:
+                self.stand_in = lease.sender
             self.until = max(self.until, until)
             self._unanswered, self._excused, self._made_last_call = 0, 0, False
-            self._schedule_renewal(view, lease, until, now)
+            self._rest *= FORGET
+            self._schedule_renewal(
+                view, sent, until, 0.0 if is_relayed else self._measure(view, lease, now), now
+            )
+        elif is_first and has_sentinels(view) and not is_relayed:
+            self._measure(view, lease, now)  # another member was faster, which must not hide this one's queue
         return True
 
-    def _schedule_renewal(self, view: Configuration, lease: Lease, until: float, now: float) -> None:
-        """Renew earlier after a slow answer, but less often while requests wait in a queue."""
-        sent, duration = self._sent[lease.number], self.duration
-        took = now - sent
+    def _measure(self, view: Configuration, lease: Lease, now: float) -> float:
+        """Estimate the keeper's queue from its answer, and return how many seconds earlier to renew."""
+        took, last = now - self._sent[lease.number], self._answers.get(lease.sender, Answer())
         # the part of the keeper's round that came before the request took at most the age of the grants
-        fastest = min(took + lease.age, self._fastest.get(lease.sender, inf) * LONGER_WAY)
-        self._fastest[lease.sender] = fastest
+        fastest = min(took + lease.age, last.fastest * LONGER_WAY)
+        self._answers[lease.sender] = Answer(lease.number, took, now, fastest)
         # a pause makes one answer slow, or several that come together
-        queued = min(took, self._took, now - self._answered_at) - fastest
+        queued = min(took, last.took, now - last.at) - fastest
         if view.size <= FEW:  # so few requests make no queue: a member is slow, and resting would not help
             queued = 0.0
-        self._rest = min(max(REST_PER_DELAY * queued, FORGET * self._rest), LONGEST_REST * duration)
-        earlier = min(max(took, self._took), EARLIER * duration)
-        self._took, self._answered_at, self._slowest = took, now, max(took, FORGET * self._slowest)
-        is_keeper = self._me == (self._stand_in or view.first_voter)
+        self._rest = min(max(REST_PER_DELAY * queued, self._rest), LONGEST_REST * self.duration)
+        earlier = min(max(took, self._took), EARLIER * self.duration)
+        self._took, self._slowest = took, max(took, FORGET * self._slowest)
+        return earlier
+
+    def _schedule_renewal(
+        self, view: Configuration, sent: float, until: float, earlier: float, now: float
+    ) -> None:
+        """Renew ``earlier`` after a slow answer, but less often while requests wait in a queue."""
+        duration = self.duration
+        is_keeper = self._me == (self.stand_in or view.first_voter)
         renew = RENEW_AFTER + (0 if is_keeper else SPREAD * self._rng.uniform(0.3, 0.9))
         early = until - (1 - renew) * duration - earlier
         rested = min(sent + max(self._rest, SHORTEST_REST * duration), until - LAST_CALL * duration)

@@ -10,7 +10,7 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import LEVEL_0_2, LEVEL_0_5, Endpoint, NodeId
+from rapid.overlay.member import LEVEL_0_2, LEVEL_0_5, LEVEL_0_7, Endpoint, NodeId
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.own_lease import (
     EARLIER,
@@ -286,9 +286,12 @@ def test_a_first_request_travels_with_an_answer_to_the_keeper_much_earlier_than_
 
 
 def without_a_vote() -> tuple[OwnLease, list[Endpoint]]:
-    """Member 9 beside two voters and a seat, and its neighbours that do not vote."""
+    """Member 9 of a view without sentinels, with two voters and a seat; and its neighbours without a vote."""
     members = [replace(named(number), votes=number < 2) for number in range(12)]
-    members = [replace(one, node_id=NodeId(one.node_id[-1:] + NodeId.draw(Random(1))[1:])) for one in members]
+    members = [
+        replace(one, node_id=NodeId(one.node_id[-1:] + NodeId.draw(Random(1), LEVEL_0_7)[1:]))
+        for one in members
+    ]
     view = Configuration.of(
         CLUSTER, 7, members, 10, seats=(replace(members[0], endpoint=named(20).endpoint),)
     )

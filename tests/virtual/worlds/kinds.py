@@ -69,6 +69,17 @@ def leases(seed, options):
     return Result({"no healthy owner is interrupted": str(owners)} if owners else {})
 
 
+def spikes(seed, options):
+    """a spike of load or delay in a cluster with leases, on two shared cores"""
+    from tests.protocol.lease.spikes import run_world
+
+    story, seconds, keepers = run_world(seed)
+    counts = Counter({f"worlds with {keepers} keepers": 1})
+    if seconds is None:
+        return Result({"an overload ends with its cause": story}, story=story, counts=counts)
+    return Result({}, story=story, counts=counts + Counter({f"calm after {seconds:.0f} s": 1}))
+
+
 def large(seed, options):
     """22 to 300 members in zones or regions, with mass failures and waves of joiners"""
     from tests.virtual.worlds.large.run import run_seed
@@ -124,7 +135,7 @@ def faulty(seed, options):
 
 KINDS = {
     one.__name__: one
-    for one in (protocol, members, crossed, locks, leases, large, starts, containers, planned, faulty)
+    for one in (protocol, members, crossed, locks, leases, spikes, large, starts, containers, planned, faulty)
 }
 REQUIRED_EVENTS = {
     "members": ("states moved", "calls that met a move", "nested calls", "failovers", "ticks were missed"),

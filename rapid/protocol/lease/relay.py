@@ -1,0 +1,67 @@
+"""Passes this member's lease on to a neighbour whose keeper does not answer.
+
+The neighbour's own link to the keeper may be at fault. Becoming its keeper would cost a query to the voters,
+and a connection to each. The grants behind this member's lease serve it as well, because the rule **Age** of
+docs/internals/ownership.md holds for any member that knows their age.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from dataclasses import replace
+from math import inf
+
+from rapid.overlay.member import Endpoint
+from rapid.protocol.context import Context
+from rapid.protocol.lease.drift import DRIFT
+from rapid.protocol.lease.keeper import FRESH
+from rapid.protocol.lease.own_lease import NUMBER_BITS, RENEW_AFTER
+from rapid.protocol.messages import Lease, LeaseRequest
+
+
+class Relay:
+    """Answers requests from the newest lease that this member has received on the present version."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._newest: Lease | None = None
+        self._sent = -inf
+        """When this member asked for ``_newest``."""
+        self._waiting: dict[Endpoint, tuple[int, Hashable | None, float]] = {}
+        """The number, connection and arrival of each request that waits for the next lease."""
+        self.fetched = -1, -inf
+        """The number and the time of the last request that this member made only for others."""
+
+    def request(self, request: LeaseRequest, token: Hashable | None, now: float) -> bool:
+        """Answer a request, or keep it until the next lease. Return whether it was answered."""
+        own, newest = self._context.lease, self._newest
+        self._waiting[request.sender] = request.number, token, now
+        # a lease that is due for renewal is no newer than the neighbour's own
+        is_due = newest is None or newest.age + now - self._sent > (RENEW_AFTER - DRIFT) * own.duration
+        if is_due or own.is_waiting:
+            return False
+        self._answer()
+        return True
+
+    def fetch(self, request: LeaseRequest, now: float) -> LeaseRequest | None:
+        """Return a request on behalf of those that wait, unless one is under way."""
+        context = self._context
+        if now < self.fetched[1] + FRESH * request.duration:
+            return None
+        self.fetched = 1 + context.rng.getrandbits(NUMBER_BITS), now
+        return replace(request, sender=context.me, number=self.fetched[0], relay=False)
+
+    def on_lease(self, lease: Lease, sent: float) -> None:
+        """Record the answer to a request that this member made at ``sent``, and pass it on."""
+        if self._newest is None or sent - lease.age >= self._sent - self._newest.age:
+            self._newest, self._sent = lease, sent
+            self._answer()
+
+    def _answer(self) -> None:
+        context, newest = self._context, self._newest
+        assert newest is not None, "only a lease is passed on"
+        waiting, self._waiting = self._waiting, {}
+        for member, (number, token, received) in waiting.items():
+            context.stats["leases_relayed"] += 1
+            age = newest.age + max(0.0, received - self._sent)
+            context.outbox.answer(token, member, replace(newest, sender=context.me, number=number, age=age))
