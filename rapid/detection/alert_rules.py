@@ -16,6 +16,7 @@ from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import (
     LEVEL_EMPTY_UPDATES,
+    LEVEL_OWN_REQUESTS,
     LEVEL_SEAT_RELEASE,
     Endpoint,
 )
@@ -105,7 +106,8 @@ def allowed_rings(
     """Return the bitmap of the rings on which this observer may report the subject.
 
     If only some members vote, leaves and updates go directly to the voters, and any voter reports them on
-    all rings. The same holds for a voter that returns to the view from its seat.
+    all rings. The same holds for a voter that returns to the view from its seat. A member may also report
+    its own leave or update on all rings.
     """
     if alert.status is UNREACHABLE:
         index = configuration.voter_index(observer)
@@ -113,5 +115,8 @@ def allowed_rings(
     returns = alert.status is UP and configuration.has_seat(alert.subject)
     self_requested = returns or alert.status is LEAVING or alert.status is UPDATED
     if self_requested and configuration.asks_voters and configuration.votes(observer):
+        return (1 << configuration.k) - 1
+    is_own = self_requested and not returns and observer == alert.subject.endpoint
+    if is_own and configuration.level >= LEVEL_OWN_REQUESTS:
         return (1 << configuration.k) - 1
     return ring_bits(ring_observers, observer)

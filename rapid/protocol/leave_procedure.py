@@ -1,4 +1,4 @@
-"""Leaving: a member asks its observers to report it, and waits for the agreement on its removal."""
+"""Leaving: a member asks for its removal, and waits for the agreement on it."""
 
 from __future__ import annotations
 
@@ -31,11 +31,17 @@ def longest_leave(settings: Settings) -> float:
 
 
 def announce(
-    me: Endpoint, node_id: NodeId, configuration: Configuration, outbox: Outbox, attempt: int = 0
+    me: Endpoint,
+    node_id: NodeId,
+    configuration: Configuration,
+    outbox: Outbox,
+    attempt: int = 0,
+    *,
+    is_reported: bool = False,
 ) -> None:
     """Send a leave request to the members that report this process's departure."""
     leaving = Leaving(me, node_id, configuration.cluster_id, configuration.version)
-    for endpoint in asked(configuration, me, attempt):
+    for endpoint in asked(configuration, me, attempt, is_reported=is_reported):
         if endpoint != me:
             outbox.send(endpoint, leaving)
 
@@ -98,16 +104,20 @@ class LeaveProcedure:
         if not (self._stays or now >= self.due):
             return
         since = now - self._check_time
+        # the tree shows other members' own reports only to its root
+        leaving = () if epoch.takes_own_requests and epoch.collecting else epoch.detector.leaving
         if not check.can_agree(view, now):
             self.due = now
-        elif not (self._stays or check.is_spare(view, epoch.detector.leaving, since)):
+        elif not (self._stays or check.is_spare(view, leaving, since)):
             self._stays, self.due = True, self._limit
             context.stats["leaves_delayed"] += 1
             context.outbox.notify(LeaveDelayed(tuple(check.list_silent(view, since)), self._limit - now))
 
-    def announce(self, view: Configuration, node_id: NodeId) -> None:
+    def announce(self, view: Configuration, node_id: NodeId, *, is_reported: bool = False) -> None:
         """Send the leave request for this configuration, in which this member has ``node_id``."""
-        announce(self._context.me, node_id, view, self._context.outbox, self._attempts)
+        announce(
+            self._context.me, node_id, view, self._context.outbox, self._attempts, is_reported=is_reported
+        )
         self._attempts += 1
 
     def on_decided(self, without_me: Configuration, now: float, *, is_needed: bool = False) -> None:

@@ -210,7 +210,8 @@ class Membership:
             for neighbour in self.epoch.list_audience(cut):
                 self._context.outbox.send(neighbour, short if neighbour in informed else whole)
         me = self._context.me
-        notified = [*audience.notified(view, cut, me), *audience.handing_over(view, cut, me)]
+        notified = audience.notified(view, cut, me, has_own_requests=self.epoch.takes_own_requests)
+        notified += audience.handing_over(view, cut, me)
         if self.leave is not None and not (view.size_after(cut) or view.seats_after(cut)):
             self.leave.await_observers(view, cut)
             notified += view.subjects(me)
@@ -250,7 +251,9 @@ class Membership:
         if self.configuration.level < LEVEL_VERSIONED_LEAVES:
             # older members would accept this request in any later version, when a successor may hold a lease
             self._context.has_left = True
-        self.leave.announce(self.configuration, self._context.node_id)
+        self.leave.announce(
+            self.configuration, self._context.node_id, is_reported=self.epoch.takes_own_requests
+        )
         self.announce_leave_at = now + self._context.settings.join_attempt_timeout
         self._report_own(Status.LEAVING, self._context.member, now)
 
@@ -271,7 +274,7 @@ class Membership:
 
     def ask_update(self, now: float) -> None:
         assert self.update is not None, "it was started"
-        self.update.ask(self.configuration, now)
+        self.update.ask(self.configuration, now, is_reported=self.epoch.takes_own_requests)
         self._report_own(Status.UPDATED, self.update.wanted, now)
 
     def release_seats(self, seats: Sequence[Member], now: float) -> None:
@@ -283,9 +286,11 @@ class Membership:
                 self.epoch.alert(seat, Status.LEAVING, (1 << view.k) - 1, now)
 
     def _report_own(self, status: Status, subject: Member, now: float) -> None:
-        """Report this member's own request if it is the only voter, since nobody else could."""
+        """Report this member's own request in a large cluster, or if it is the only voter."""
         view = self.configuration
-        if view.voter_count == 1 and view.votes(subject.endpoint):
+        if self.epoch.takes_own_requests and status is not Status.UP:
+            self.epoch.alert(subject, status, (1 << view.k) - 1, now)
+        elif view.voter_count == 1 and view.votes(subject.endpoint):
             self.epoch.alert(subject, status, self.rings_for_request(subject.endpoint), now)
 
     def enter(self, cut: Cut | None, now: float) -> None:
@@ -340,11 +345,11 @@ class Membership:
         if self.leave is not None and now < self.announce_leave_at and now >= self._context.lease.until:
             self.announce_leave(now)
 
-    def on_lease_message(self, message: LeaseMessage, now: float) -> None:
+    def on_lease_message(self, message: LeaseMessage, now: float, token: Hashable | None = None) -> None:
         version = self.configuration.version
         if message.version == version:
             self.leasing.departs = self.departs
-            self.leasing.receive(message, now)
+            self.leasing.receive(message, now, token)
             self.leasing.check_voters(now)
         elif message.version > version and isinstance(message, LeaseRequest | LeaseQuery):
             # the decision is overdue if the keeper repeats itself, or this member waits for its lease

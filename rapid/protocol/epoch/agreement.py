@@ -30,6 +30,7 @@ from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
+from rapid.protocol.epoch.audience import reports_own_requests
 from rapid.protocol.epoch.gossip import Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
 
@@ -86,7 +87,7 @@ class Agreement:
         self.proposal: Cut | None = None
         """The proposal of this member."""
         self._removed_voters = 0
-        """The number of voters that this member's proposal removes."""
+        """The number of voters that this member's proposal removes, and that may not vote."""
         self._ranks: dict[Rank, None] = {}
         self._rounds = 0
         """The number of classic rounds that this member has coordinated."""
@@ -126,7 +127,10 @@ class Agreement:
         only hold up leases during the first half of the classic round.
         """
         self.proposal = cut
-        self._removed_voters = self._configuration.count_voters(removal.endpoint for removal in cut.removed)
+        # among many voters, a needless classic round would flood the cluster at each scale-down
+        leavers_vote = reports_own_requests(self._configuration, self._settings.full_mesh_limit)
+        gone = (removal.endpoint for removal in cut.removed if not (removal.left and leavers_vote))
+        self._removed_voters = self._configuration.count_voters(gone)
         self._store_proposal(cut, None, now)
         if self._are_few or self._configuration.voters_failed(cut.removed) <= tolerance(self.instance.n):
             self.instance.propose(cut.digest)

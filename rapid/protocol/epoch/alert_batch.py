@@ -54,9 +54,13 @@ class AlertBatch:
         if len(self._alerts) == 1:
             self._first = now
         planned = alert.status in (Status.UP, Status.UPDATED, Status.LEAVING)
-        is_calm = now >= self._single_from or alert.subject.endpoint == self._changed
+        is_calm = self.is_calm(alert.subject.endpoint, now)
         is_single = has_waited or (len(self._alerts) == 1 and planned and is_calm)
         self._extend(self._settings.join_idle_window if is_single else self._settings.batch_idle_window, now)
+
+    def is_calm(self, subject: Endpoint, now: float) -> bool:
+        """Return whether no other member has just changed the view, which would be a sign of a wave."""
+        return now >= self._single_from or subject == self._changed
 
     def expect_more(self, now: float) -> None:
         """Extend the wait, because another join is on its way."""

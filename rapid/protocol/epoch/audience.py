@@ -13,7 +13,7 @@ import xxhash
 from rapid.overlay.amendments import list_heirs
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_DECISION_RELAYS, Endpoint
+from rapid.overlay.member import LEVEL_DECISION_RELAYS, LEVEL_OWN_REQUESTS, Endpoint
 from rapid.settings import Settings
 
 FANOUT = 5
@@ -47,7 +47,9 @@ def announced(neighbours: Sequence[Endpoint], me: Endpoint) -> Sequence[Endpoint
     return neighbours if len(neighbours) <= FANOUT else rotated(neighbours, me)[:FANOUT]
 
 
-def notified(configuration: Configuration, cut: Cut, me: Endpoint) -> list[Endpoint]:
+def notified(
+    configuration: Configuration, cut: Cut, me: Endpoint, *, has_own_requests: bool = False
+) -> list[Endpoint]:
     """Return this member's share of the members that gossip will not tell of a cut.
 
     These are non-voters, and leavers, which nobody probes any more. In a small cluster the remaining voters
@@ -55,6 +57,9 @@ def notified(configuration: Configuration, cut: Cut, me: Endpoint) -> list[Endpo
     spreads along the overlay, whose connections are open already.
     """
     gone = {removal.endpoint: removal.left for removal in cut.removed}
+    if has_own_requests and configuration.all_vote:
+        # gossip reaches the leavers too, but each waits to hear the decision from a member that stays
+        return [] if me in gone else [one for one in configuration.subjects(me) if gone.get(one)]
     if configuration.size > NOTIFIED_BY_VOTERS and configuration.level >= LEVEL_DECISION_RELAYS:
         subjects = dict.fromkeys(configuration.subjects(me))
         waiting = [one for one in subjects if one not in gone and not configuration.votes(one)]
@@ -89,11 +94,22 @@ def handing_over(configuration: Configuration, cut: Cut, me: Endpoint) -> Sequen
     return heirs if configuration.votes(me) else ()
 
 
-def asked(configuration: Configuration, endpoint: Endpoint, attempt: int = 0) -> Iterable[Endpoint]:
+def reports_own_requests(configuration: Configuration, full_mesh_limit: int) -> bool:
+    """Return whether each member reports its own leave or update, instead of asking others to."""
+    is_large = configuration.voter_count > full_mesh_limit and not configuration.asks_voters
+    return is_large and configuration.level >= LEVEL_OWN_REQUESTS
+
+
+def asked(
+    configuration: Configuration, endpoint: Endpoint, attempt: int = 0, *, is_reported: bool = False
+) -> Iterable[Endpoint]:
     """Return the recipients of a member's leave or update request: its observers, or a few voters.
 
-    Each further attempt asks other voters, because the first ones may have failed.
+    Each further attempt asks other voters, because the first ones may have failed. If the member has reported
+    the request itself, it need ask nobody, unless it is a non-voter whose gossip may reach no voter.
     """
+    if is_reported and (attempt < VOTERS_ONLY or configuration.votes(endpoint)):
+        return ()
     if not configuration.asks_voters:
         return dict.fromkeys(configuration.observers(endpoint))
     voters = rotated(configuration.voters, endpoint)

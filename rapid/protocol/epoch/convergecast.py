@@ -6,7 +6,7 @@ tree of existing probe connections, repair it if the change stalls, and flood on
 
 1. Alerts travel up the tree to its *root*, the first voter in the order of ring 0 that is not reported.
 2. The root proposes a cut. Members forward the proposal together with its alerts, from which each member's
-   own cut detector arrives at the same cut. Only the proposal of a crowd travels without alerts.
+   own cut detector arrives at the same cut. A crowd, updates and leaves need no alerts.
 3. The votes of the fast round travel up the same tree. The decision follows the same route as the proposal,
    and additional routes if many members have failed.
 
@@ -33,8 +33,10 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
+from rapid.protocol.epoch.audience import reports_own_requests
 from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, GossipEntry
 from rapid.protocol.epoch.inquiry import Inquiry
+from rapid.protocol.epoch.requests import list_judged
 from rapid.protocol.messages import GossipBatch
 from rapid.protocol.outputs import Flooded
 
@@ -76,6 +78,7 @@ class Convergecast:
         self._detector = detector
         self._gossip = gossip
         self._flooded = flooded
+        self._has_own_requests = reports_own_requests(configuration, context.settings.full_mesh_limit)
         gossip.divert = self._take
         self._inquiry = Inquiry(context, configuration, detector)
         self._entries: list[Alert | Vote] = []
@@ -146,7 +149,9 @@ class Convergecast:
         routes may not reach everybody. The caller then uses the gossip's neighbours.
         """
         size = self._configuration.size
-        is_enough = size * (len(cut.removed) / size) ** PROPOSAL_FANOUT < UNTOLD
+        # a leaver passes the decision on before it ends
+        gone = sum(not (removal.left and self._has_own_requests) for removal in cut.removed)
+        is_enough = size * (gone / size) ** PROPOSAL_FANOUT < UNTOLD
         is_intact = self.is_active and len(self.informed) == PROPOSAL_FANOUT
         watchers = () if self.follows or self._stall == self._timeout else self._list_watchers(self._root)
         return sorted(self.informed.union(watchers)) if is_enough and is_intact else []
@@ -244,6 +249,9 @@ class Convergecast:
         if isinstance(entry, Alert):
             self._subjects.add(entry.subject.endpoint)
             self._inquiry.on_alert(entry, now)
+            if entry.observer == entry.subject.endpoint == self._context.me:  # no other observer reports it
+                wait = self._context.settings.batch_max_delay * self._delays.patience(now)
+                self._repair_at = min(self._repair_at, now + wait)
         # reports of silence can come and go, and their verdict needs the flood
         if (isinstance(entry, Vote) or entry.reason is AlertReason.REFUSED) and not self.follows:
             self._advanced = now
@@ -362,6 +370,8 @@ class Convergecast:
         Other alerts stay behind, because they could keep the receivers from voting for it.
         """
         alerts = [alert for alert in self._gossip.alerts if not self._is_needed(alert)]
+        if self._has_own_requests and not list_judged(cut):
+            alerts = []
         targets = [subject for subject in healthy[:PROPOSAL_FANOUT] if subject != source]
         self._gossip.send_collected([*alerts, cut], targets)
         self.informed = set(healthy[:PROPOSAL_FANOUT])

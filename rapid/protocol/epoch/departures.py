@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import inf
 
-from rapid.consensus.quorum import classic_quorum
+from rapid.consensus.quorum import classic_quorum, tolerance
 from rapid.detection.backoff import backoff
 from rapid.overlay.amendments import has_departing_voter, list_heirs
 from rapid.overlay.configuration import Configuration
@@ -15,7 +15,8 @@ from rapid.settings import Settings
 
 FEW_STAYING = 20
 """With more staying voters, eleven would have to be dead. Some of them would observe the leavers, whose
-reports then stay below the high watermark until the failures are known."""
+reports then stay below the high watermark until the failures are known. That does not hold where leavers
+report themselves."""
 
 
 class Departures:
@@ -27,9 +28,17 @@ class Departures:
 
     If no voter stays, the cut waits for the *heir* that it promotes. ``silent_heirs`` have missed a probe, so
     the next cut should choose another one.
+
+    With ``checks_many``, the wait applies however many voters stay. A connection to each would be a high
+    price for one leave. So if few depart, this voter's subjects serve as a sample.
     """
 
-    def __init__(self, configuration: Configuration, me: Endpoint, settings: Settings) -> None:
+    def __init__(
+        self, configuration: Configuration, me: Endpoint, settings: Settings, *, checks_many: bool = False
+    ) -> None:
+        self._checks_many = checks_many
+        self._sample: list[Endpoint] = []
+        """The subjects whose answers would be enough."""
         self._configuration = configuration
         self._me = me
         self._settings = settings
@@ -95,7 +104,7 @@ class Departures:
             self._settings.probe_timeout / 2, self._repeats, self._settings.quorum_timeout
         )
         self._repeats += 1
-        return self._awaited
+        return self._sample if self._sample and self._repeats == 1 else self._awaited
 
     def _follow(self, cut: Cut, now: float) -> None:
         """Probe the voters again if the cut has changed after a long wait, in which they may have failed."""
@@ -112,8 +121,15 @@ class Departures:
             return []
         gone = {removal.endpoint for removal in cut.removed}
         gone.update(member.endpoint for member in cut.updated if not member.votes)
-        if view.voter_count - view.count_voters(gone) > FEW_STAYING:
-            return []
+        departing, self._sample = view.count_voters(gone), []
+        if view.voter_count - departing > FEW_STAYING:
+            if not self._checks_many:
+                return []
+            sample = [one for one in dict.fromkeys(view.voting_subjects(self._me)) if one not in gone]
+            if departing <= tolerance(view.voter_count) and 2 * len(sample) > view.k:
+                self._sample = [one for one in sample if one not in (self._heard or ())]
+                if departing * len(self._sample) <= view.k - self._settings.h:  # as for H of K reports
+                    return []
         staying = [voter for voter in (*view.voters, *self._heirs) if voter in view and voter not in gone]
         # a durable voter that this cut removes as failed still counts towards the size of the quorum
         seats = [seat.endpoint for seat in view.seats_after(cut)]

@@ -46,6 +46,7 @@ from rapid.protocol.epoch.pre_vote import PreVote
 from rapid.protocol.epoch.proposer import Proposer
 from rapid.protocol.epoch.quorum_check import QuorumCheck
 from rapid.protocol.epoch.reinforcement import Reinforcement
+from rapid.protocol.epoch.requests import Requests
 from rapid.protocol.epoch.resend import ResendBackoff
 from rapid.protocol.epoch.resumption import Resumption
 from rapid.protocol.epoch.sweep import Sweep
@@ -136,8 +137,16 @@ class Epoch:
             measure_noise,
             context.delays.patience,
         )
+        self.takes_own_requests = audience.reports_own_requests(configuration, settings.full_mesh_limit)
+        requests = Requests(context, configuration, self.detector, self.batch)
         self._proposer = proposer = Proposer(
-            context, configuration, self.detector, self.agreement, self._convergecast, now
+            context,
+            configuration,
+            self.detector,
+            self.agreement,
+            self._convergecast,
+            now,
+            requests if self.takes_own_requests else None,
         )
         self.pre_vote: PreVote = proposer.pre_vote
         self._writes = Writes(context, configuration, self.detector, self.gossip, proposer.on_write, now)
@@ -515,7 +524,8 @@ class Epoch:
 
     def _evaluate(self, now: float) -> None:
         """Propose a cut if one is ready, and update the timers of the unstable subjects and of the sweep."""
-        if self.detector.empty or self.decided is not None or not self.votes or self._next_step.is_running:
+        is_idle = self.detector.empty and not (self.takes_own_requests and self.agreement.proposals)
+        if is_idle or self.decided is not None or not self.votes or self._next_step.is_running:
             return
         if self._proposer.may_propose:
             self._propose(now)

@@ -55,9 +55,13 @@ class OwnReports:
 
     @property
     def rings_down(self) -> int:
-        """The number of rings on which this member reports a subject as down or leaving."""
+        """The number of rings on which this member reports another as down or leaving."""
         reported = self._irrevocable.items()
-        left = sum(rings.bit_count() for (_, _, status), rings in reported if status is Status.LEAVING)
+        left = sum(
+            rings.bit_count()
+            for (subject, _, status), rings in reported
+            if status is Status.LEAVING and subject != self._me
+        )
         return left + sum(report.rings.bit_count() for report in self._down.values())
 
     def knows(self, subject: Member, status: Status) -> bool:

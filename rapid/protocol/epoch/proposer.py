@@ -21,6 +21,7 @@ from rapid.protocol.epoch.audience import VOTERS_TOLD
 from rapid.protocol.epoch.convergecast import Convergecast
 from rapid.protocol.epoch.departures import Departures
 from rapid.protocol.epoch.pre_vote import PreVote
+from rapid.protocol.epoch.requests import Requests
 from rapid.protocol.epoch.timer import Timed, Timer
 
 CROWDED_AFTER = 3600.0
@@ -36,6 +37,7 @@ class Proposer:
     """Delays the detector's cut for changes that are on their way, and bounds the wait for unstable subjects.
 
     - Updates and writes wait only briefly for unstable subjects.
+    - In a large cluster, the voters take turns to propose updates and leaves (:class:`Requests`).
     - An unstable joiner delays removals for ``batch_max_delay`` at most, because its observers may have
       failed.
     - The removal of a silent member waits for the :class:`PreVote`. After an outage, it also waits until the
@@ -53,6 +55,7 @@ class Proposer:
         agreement: Agreement,
         convergecast: Convergecast | None,
         now: float,
+        requests: Requests | None = None,
     ) -> None:
         self._settings = context.settings
         self._stats = context.stats
@@ -61,6 +64,7 @@ class Proposer:
         self._detector = detector
         self._agreement = agreement
         self._convergecast = convergecast
+        self._requests = requests
         # members of older releases neither hurry nor wait for staying voters, and would propose other cuts
         self._all_hurry = configuration.level >= LEVEL_HURRIED_CUTS
         self._hurries = self._all_hurry and configuration.votes(context.me)
@@ -71,7 +75,7 @@ class Proposer:
         self._delay = Timer()
         self._routine_timeout = Timer()
         self._joiner_timeout = Timer()
-        self.departures = Departures(configuration, context.me, context.settings)
+        self.departures = Departures(configuration, context.me, context.settings, checks_many=bool(requests))
         self.pre_vote = PreVote(context, configuration, detector)
         self.timers: Sequence[Timed] = (
             self._delay,
@@ -80,6 +84,7 @@ class Proposer:
             self.departures,
             self.pre_vote,
             self.pre_vote.deadline,
+            *([requests.turn] if requests else []),
         )
 
     @property
@@ -129,6 +134,8 @@ class Proposer:
         """Make this voter consider its own proposal, because the convergecast and its root are given up."""
         if not self._delay.is_running:
             self._delay.due = now
+        if self._requests is not None:
+            self._requests.on_flood(now)
 
     def on_alert(self, alert: Alert, now: float) -> None:
         """Pass a new alert to the checks that can delay a proposal: those of departures and the pre-vote.
@@ -142,6 +149,8 @@ class Proposer:
             self.departures.on_requested(
                 subject if loses_vote and self._configuration.votes(subject) else None
             )
+        if self._requests is not None:
+            self._requests.on_alert(alert, now)
         self.pre_vote.on_alert(alert, now)
         self._restart_routine_timeout(now)
 
@@ -160,9 +169,11 @@ class Proposer:
     def end_delay(self, now: float) -> bool:
         """Return whether to reconsider proposing a cut, because a reason to delay it has just ended.
 
-        Either the wait for further changes is over, or a member that the cut would make a voter is silent.
+        The wait for further changes is over, this voter's turn has come, or a member that the cut would make
+        a voter is silent.
         """
-        return self._delay.fires(now) | self.departures.pass_over_heirs(now)
+        is_turn = self._requests is not None and self._requests.turn.fires(now)
+        return is_turn | self._delay.fires(now) | self.departures.pass_over_heirs(now)
 
     def release_routine_changes(self, now: float) -> bool:
         """Let updates and writes bypass unstable subjects after their timeout; return whether it fired."""
@@ -208,6 +219,8 @@ class Proposer:
         cut = detector.propose_step()
         if self._crowd is not None:
             cut = self._crowd
+        elif self._requests is not None:
+            cut = self._requests.choose(cut, proposals.values(), now)
         if cut is None and now >= self._crowded_after and detector.is_crowded:
             cut = Cut.of()
         self._stats["implicit_alerts"] += detector.implicit - inferred

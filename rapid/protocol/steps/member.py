@@ -93,6 +93,8 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
         state.seat.check.on_answered(ack.sequence)
         state.seat.check.on_examined(ack.sender, ack.passed)
     state.epoch.on_ack(ack.sender, ack.node_id, now)
+    if ack.size and elsewhere is None:
+        state.leasing.on_heard(ack.sender, now)
     if elsewhere is not None or not ack.size:
         state.epoch.on_outsider_ack(ack.sender, ack.node_id, ack.sequence, now)
     if not ack.size and ack.cluster_id == state.configuration.cluster_id and not parts.context.quorum_lost:
@@ -283,7 +285,7 @@ def on_update_request(
 def on_lease_message(
     parts: Parts, state: Membership, message: LeaseMessage, token: Token, now: float
 ) -> None:
-    state.on_lease_message(message, now)
+    state.on_lease_message(message, now, token)
 
 
 def wake(parts: Parts, state: Membership, now: float) -> None:

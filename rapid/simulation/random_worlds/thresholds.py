@@ -8,16 +8,16 @@ Above each size, the protocol behaves as follows:
 
 - 4 voters: it asks one spare voter for each lease.
 - 7 members: a leave waits for unstable subjects.
-- 8 members: it spreads lease requests, and slows them down for a queue. Further classic rounds start at
-  random times.
+- 8 members: it spreads lease requests, and slows them down for a queue. Only sentinels ask further keepers.
+  Further classic rounds start at random times.
 - 8 joiners: a sponsor in a crowd gets sponsors of its own.
 - 16 joiners: it admits them as a crowd, without alerts.
 - 16 voters: the quorum check probes a sample. A member asks only 16 as keepers, or about a replaced member.
 - 16 other seeds: only a caller asks them all, and the other joiners wait for it.
-- 20 remaining voters: a leave no longer checks that they are alive.
+- 20 remaining voters: a few leaves check only a sample of them.
 - 20 voters: only 20 search for other clusters, and a member asks only 20 for a witness's clearance.
-- 21 voters (``full_mesh_limit``): it gossips along the overlay, first as a convergecast. Non-voters send
-  their leaves and updates to their observers.
+- 21 voters (``full_mesh_limit``): it gossips along the overlay, first as a convergecast. Members report
+  their own leaves and updates.
 - 30 joiners: it delays the first probes.
 - 32 members: it no longer sweeps if all vote. The keeper queries 32 members at a time for their releases,
   and rings are stored in blocks.

@@ -290,6 +290,7 @@ def proposed_at(root, arrivals):
     return next(at for at, _, batch in sent + root.run(2.0) if batch.proposals)
 
 
+@pytest.mark.usefixtures("observers_report_requests")
 def test_the_root_proposes_a_single_planned_change_at_once():
     root = Proband(ROOT)
     assert proposed_at(root, [(1.0, leaving(root.others[0]))]) == 1.0
@@ -322,6 +323,7 @@ def test_a_stream_of_alerts_delays_the_root_for_one_batch_at_most():
     assert proposed_at(root, arrivals) == 1.5
 
 
+@pytest.mark.usefixtures("observers_report_requests")
 def test_the_first_coordinator_leaves_time_for_the_flood_before_a_classic_round():
     settings, root = Settings.lan(), Proband(ROOT)
     root.receive(1.0, alerts=(leaving(root.others[0]),))

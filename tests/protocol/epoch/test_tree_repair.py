@@ -91,6 +91,7 @@ def test_the_observers_of_a_reported_observer_watch_the_root_in_its_place(is_tol
     assert member.floods_at(10.0) == (told[-1][0] + 1.0 if is_told else 2.0)
 
 
+@pytest.mark.usefixtures("observers_report_requests")
 def test_the_root_waits_while_votes_arrive_and_tells_its_observers():
     root = Proband(ROOT)
     root.receive(1.0, alerts=(leaving(root.others[0]),))
@@ -171,6 +172,7 @@ def test_lag_puts_off_a_detour_but_not_the_sign_of_life(me, repairs):
     assert bool(member.run(2.1)) is repairs
 
 
+@pytest.mark.usefixtures("observers_report_requests")
 def test_the_root_waits_for_further_leaves_if_several_arrive():
     root = Proband(ROOT)
     root.receive(1.0, alerts=tuple(map(leaving, root.others[:2])))
