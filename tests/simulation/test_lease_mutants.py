@@ -71,6 +71,7 @@ def test_a_broken_rule_is_found_by_its_test(mutant: Mutant, check: Callable[[], 
             check()
 
 
+@pytest.mark.timeout(600)  # it searches other worlds once the known one no longer shows the bug
 @pytest.mark.parametrize(
     ("mutant", "first"),
     slow_except(WORLDS, "later_leases_prolong_lost_work", "new_owners_do_not_wait"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from importlib import import_module
 from pkgutil import walk_packages
 
@@ -22,5 +23,9 @@ if __name__ == "__main__":
     names = [module.name for module in walk_packages(rapid.__path__, "rapid.", onerror=failed)]
     for name in names:
         if name not in (NEEDS_NUMPY, NEEDS_TORCH):
-            import_module(name)
+            try:
+                import_module(name)
+            except ModuleNotFoundError as error:
+                if not (error.name == "ortools" and sys.version_info >= (3, 15)):  # it has no wheel there
+                    raise
     print(len(names))
