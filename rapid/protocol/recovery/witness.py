@@ -34,7 +34,7 @@ ASKED_FOR_CLEARANCE = 20
 """The most peers that a process asks whether they are cleared. With more, few members take the census."""
 SHORTEST_TURN, PEERS_PER_ROUND = 3, 8
 """While the first member has not cleared the others, they take the census in turn. That opens a connection to
-each peer, so a turn lasts a round for each ``PEERS_PER_ROUND``."""
+each peer, so a turn lasts a round for each ``PEERS_PER_ROUND``. Members without a quorum pause as long."""
 NAMED = 5
 """The most silent addresses that ``obstacle`` names."""
 SILENCE = 2
@@ -72,7 +72,8 @@ class Witness:
     A member grants leases only while it is listed and *cleared*, that is, sure that no other cluster works.
     It is cleared by a *census*, a round of probes that every recently listed address answers, or by a cleared
     member of its own cluster. Each answer of the platform begins one round of probes, as long as this process
-    is not cleared or has no quorum. A cleared member only probes listed addresses outside its view.
+    is not cleared or has no quorum (but see :meth:`_skips_round`). A cleared member only probes listed
+    addresses outside its view.
     """
 
     def __init__(self, context: _Context, wait: float) -> None:
@@ -89,6 +90,7 @@ class Witness:
         self._voucher = context.me
         """The member of this cluster that has last answered any probe as cleared; at first, this one."""
         self._asked_at = -inf
+        self._rounds_without_quorum = 0
         self._blocked_rounds = 0
         """For how many look-ups in a row this member has been ready for a census, and not cleared."""
         self._questions: dict[int, Endpoint] = {}
@@ -226,7 +228,9 @@ class Witness:
         if context.gossip is not None or any(map(_has_quorum, self._answers.values())):
             self._quorum_seen_at = now
         self._ended = context.configuration if self._finds_end(now) else None
-        self.ask(now)
+        if not self._skips_round():
+            self.ask(now)
+        self._rounds_without_quorum = self._rounds_without_quorum + 1 if context.quorum_lost else 0
 
     def on_ack(self, ack: ProbeAck, now: float) -> None:
         """Handle an answer to a probe, after the cluster of its sender was ranked."""
@@ -301,6 +305,24 @@ class Witness:
         self.revoke()
         self._may_resume = had_claim
         self.siblings.forget_answers()
+
+    def _skips_round(self) -> bool:
+        """Return whether one of many members without a quorum keeps its last round open for this look-up.
+
+        All of them probe all replicas, and N² probes at each look-up could keep the quorum from returning.
+        Frequent rounds are needed only to confirm the cluster's end, once half of the voters seem to be gone.
+        """
+        context, view, peers = self._context, self._context.configuration, len(self._listing.recent) - 1
+        if view is None or context.gossip is None or not context.quorum_lost or peers <= PEERS_PER_ROUND:
+            return False
+        running = set(self._listing.addresses) - self._crashed
+        gone = sum(
+            one.endpoint not in running or self._answers.get(one.endpoint, one).node_id != one.node_id
+            for one in view.members
+            if one.votes
+        )
+        is_due = self._rounds_without_quorum % max(SHORTEST_TURN, peers // PEERS_PER_ROUND) == 0
+        return not is_due and gone <= view.voter_count - classic_quorum(view.voter_count)
 
     def _choose_targets(self, now: float) -> list[Endpoint]:
         context, listing, view = self._context, self._listing, self._context.configuration

@@ -11,7 +11,7 @@ from rapid.protocol.events import VotersDropped
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.protocol.outputs import Notify, Send
 from rapid.protocol.recovery.embargo import tolerated_delay
-from rapid.protocol.recovery.witness import ASKED_FOR_CLEARANCE, PEERS_PER_ROUND
+from rapid.protocol.recovery.witness import ASKED_FOR_CLEARANCE, PEERS_PER_ROUND, Details
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
@@ -566,3 +566,26 @@ def test_a_census_ignores_another_name_only_at_a_replica_that_was_never_in_a_clu
     me.hears(A)
     me.hears(C, None, size=0, cluster_name="other", has_claim=has_claim)
     assert me.is_cleared == is_cleared
+
+
+def test_many_members_without_a_quorum_pause_between_their_rounds():
+    """N² probes at each look-up would keep a busy cluster from regaining its quorum."""
+    replica = without_quorum(41)
+    others = list(replica.members)[1:]
+    asked = [len(replica.lists(*others)) for _ in range(10)]
+    assert asked == [40, 0, 0, 0, 0] * 2
+
+
+@pytest.mark.parametrize("sign", ["unlisted", "crashed", "replaced"])
+def test_they_do_not_pause_if_half_of_the_voters_seem_to_be_gone(sign):
+    replica = without_quorum(40)
+    others = list(replica.members)[1:]
+    gone = others[:20]
+    replica.lists(*others)
+    for one in gone * (sign == "replaced"):
+        replica.hears(one, node_id=STRANGER)
+    listed = [ME, *(others[20:] if sign == "unlisted" else others)]
+    replica.asked = {}
+    replica.witness.on_list(listed, 2.0, 2.0, Details(crashed=frozenset(gone * (sign == "crashed"))))
+    replica.read()
+    assert set(replica.asked) == set(others)
