@@ -50,7 +50,7 @@ GREETING_TIMEOUT = 1.0
 EXIT_TIMEOUT = 2.0
 """Seconds that the exit waits for listeners that make no progress, and again for its own handlers."""
 CALL_GRACE = 10.0
-"""Seconds that a normal exit waits for the handlers of calls: the default timeout of their callers."""
+"""Seconds from the start of a call for which a normal exit waits for it: its caller's default timeout."""
 WARNING_INTERVAL = 10.0
 """The minimum time in seconds between two warnings of one kind. The counters still count every event."""
 
@@ -106,7 +106,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
     Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s. Running
-    handlers then get 2 s to finish, but on a normal exit those of calls get 10 s.
+    handlers then get 2 s to finish, but a normal exit lets a call run until it is 10 s old.
 
     One sender's messages may share a task, so a late cancellation of that task fails the message that is then
     running.
@@ -159,7 +159,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         """Set when entering ends. Until then a handler could not use the name that ``as`` binds."""
         self._following: asyncio.Task[None] | None = None
         self._tasks: dict[asyncio.Task[Any], None] = {}
-        self._calls: dict[asyncio.Task[Any], None] = {}
+        self._calls: dict[asyncio.Task[Any], float] = {}
+        """The handlers of calls, and when each began."""
         self._warned: dict[str, float] = {}
 
     def __repr__(self) -> str:
@@ -212,8 +213,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             await self._exchange.finish(EXIT_TIMEOUT)
             self._served.close()  # first, so that no new handler starts while those that run may finish
             deadline = self._loop.time() + EXIT_TIMEOUT
-            if kind is None and self._calls and not self._services.closed:
-                await asyncio.wait(list(self._calls), timeout=CALL_GRACE)
+            for call, began in self._calls.copy().items() if kind is None else ():
+                if not self._services.closed:
+                    await asyncio.wait([call], timeout=max(0.0, began + CALL_GRACE - self._loop.time()))
             while (running := [*self._inbox.tasks, *self._calls]) and self._loop.time() < deadline:
                 if (await asyncio.wait(running, timeout=deadline - self._loop.time()))[1]:
                     break
@@ -403,7 +405,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         task = asyncio.current_task()
         assert task is not None, "each request has a task"
         assert self._handle is not None, "only a block with a handler takes calls"
-        self._calls[task] = None
+        self._calls[task] = self._loop.time()
         try:
             await self._is_usable.wait()
             with isolate():

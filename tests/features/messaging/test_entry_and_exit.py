@@ -77,7 +77,8 @@ async def test_a_handler_is_told_that_its_context_exits(network, method, seconds
 
 
 @pytest.mark.parametrize(
-    ("work", "ending", "takes"), [(3, "normal", 3), (9, "normal", 9), (60, "normal", 10), (9, "error", 2)]
+    ("work", "ending", "takes"),
+    [(3, "normal", 3), (9, "normal", 9), (60, "normal", 10), (60, "late", 2), (9, "error", 2)],
 )
 @virtual
 async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(network, work, ending, takes):
@@ -92,6 +93,7 @@ async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(net
             async with rapid.messages(stopping, "topic", handle):
                 call = asyncio.create_task(peers.call(stopping.me, b"done"))
                 await running.wait()
+                await asyncio.sleep(15 if ending == "late" else 0)
                 began = network.now
                 if ending == "error":
                     raise LookupError
