@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 from rapid._base.concurrency.mailbox import Mailbox
 from rapid._features.messaging.batch import ALARMS, EARLY, LAST, LISTENS, MOVED, Batch
 from rapid._features.messaging.ledger import LEDGER_SERVICE, Account
-from rapid._features.messaging.peer import Peer, is_sender, measure_distance
+from rapid._features.messaging.peer import Peer, is_sender, order_greetings
 from rapid._features.work.wakeup import Wakeup
 from rapid._member.runtime.services.clock import clock
 from rapid._member.runtime.services.environment import environment
@@ -143,8 +143,7 @@ class Exchange:
                 if is_sender(member) and not self.listens:  # two senders have nothing to tell each other
                     peer.present, peer.greeted = False, True
                 added.append(peer)
-        # neighbours first: if one of them is slow to answer, an alarm makes all listeners poll all members
-        for peer in sorted(added, key=partial(measure_distance, self._services.node_id)):
+        for peer in order_greetings(self._services.node_id, added):
             self._start(peer)
         for peer in former.values():
             if peer.task is not None:
@@ -176,8 +175,17 @@ class Exchange:
             if batch.addressee == self._session:
                 self._inbox.accept(peer.member, batch)
             return b""
+        if not peer.session and batch.session and self._only_greets(peer):
+            # the answer tells the peer all that the greeting would, which may still wait for a connection
+            assert peer.task is not None
+            peer.task.cancel()
+            peer.task, peer.due = None, False
         self._learn(peer, batch)
         return self._compose(peer, max(peer.position, self._backlog.start), []).encode()
+
+    def _only_greets(self, peer: Peer) -> bool:
+        owes = peer.needs_move_notice or peer.member.endpoint in self._account.uninformed
+        return peer.task is not None and peer.present and peer.is_background and not owes
 
     async def greet(self, seconds: float) -> None:
         """Announce this context to every member, and wait up to ``seconds`` for their answers."""

@@ -11,6 +11,8 @@ CONFIRMED, UNCONFIRMED = "confirmed", "unconfirmed"
 
 The member states ``UNCONFIRMED`` before it stops waiting for a listener's confirmation, or if it never waits.
 """
+NEIGHBOURS = 4
+"""How many listeners a listener always polls in each direction on the ring of node ids."""
 
 
 def is_sender(member: Member) -> bool:
@@ -21,10 +23,14 @@ def is_sender(member: Member) -> bool:
     return member.metadata.get(SENDER_KEY) == CONFIRMED
 
 
-def measure_distance(node_id: bytes, peer: Peer) -> int:
-    """Return how far a peer is from a node id on the ring of node ids, in the shorter direction."""
-    apart = abs(int.from_bytes(node_id) - int.from_bytes(peer.member.node_id))
-    return min(apart, 256 ** len(node_id) - apart)
+def order_greetings(me: bytes, peers: list[Peer]) -> list[Peer]:
+    """Return the peers once around the ring of node ids, beginning with the neighbours behind ``me``.
+
+    A slow neighbour raises an alarm, which makes all listeners poll all members. Those that come last greet
+    this member early, which spares its own greeting.
+    """
+    ring = sorted(peers, key=lambda peer: (peer.member.node_id < me, peer.member.node_id))
+    return ring[-NEIGHBOURS:] + ring[:-NEIGHBOURS]
 
 
 class Peer:

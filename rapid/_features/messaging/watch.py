@@ -19,7 +19,7 @@ import struct
 from heapq import nlargest
 from typing import TYPE_CHECKING
 
-from rapid._features.messaging.peer import Peer, is_sender
+from rapid._features.messaging.peer import NEIGHBOURS, Peer, is_sender
 from rapid._member.runtime.services.environment import environment
 
 if TYPE_CHECKING:
@@ -36,8 +36,8 @@ POLLS_PER_TICK = 30
 """The maximum number of new polls per round, separately for members in and outside the context."""
 SILENT_TICKS = 3
 """``missed`` is called each time a poll has stayed unanswered for this many more polling rounds."""
-NEIGHBOURS = 4
-"""How many listeners a listener always polls in each direction on the ring of node ids."""
+SKIPPED_TICKS = 5
+"""The most polling rounds in a row that wait for the connections of earlier greetings and polls."""
 ALARM_TICKS = 6
 """Polling rounds for which an alarm makes a listener poll all members. A lasting cause renews it."""
 ALARMS_PER_TICK = 3
@@ -67,11 +67,14 @@ class Watch:
 
     async def run(self) -> None:
         await asyncio.sleep(TICK * environment().random.random())  # members that enter together poll apart
+        skipped = 0
         while True:
             self._passed_on.clear()
             if self._is_stuck():
                 self._spread(self._services.node_id)
-            if self._exchange.listens:
+            # while its own connections queue up, silence proves nothing, and an alarm would add more
+            skipped = skipped + 1 if self._services.calls.is_connecting and skipped < SKIPPED_TICKS else 0
+            if self._exchange.listens and not skipped:
                 self._tick()
             await asyncio.sleep(TICK)
 

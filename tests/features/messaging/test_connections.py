@@ -7,6 +7,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 
 import rapid
+from rapid._features.messaging import watch
+from rapid._features.messaging.exchange import Exchange
 from rapid._member.runtime.services import services_of
 from rapid._member.transport.calls import client, turns
 from rapid.testing import virtual
@@ -80,13 +82,16 @@ def list_nearest_first(member, others):
 
 
 @virtual
-async def test_members_that_enter_together_open_each_connection_once_and_neighbours_first(network, attempts):
+async def test_members_that_enter_together_spare_some_greetings_and_greet_neighbours_first(network, attempts):
     members = await network.start(SIZE)
     await asyncio.gather(*(network.spawn(one, Listener(one).__aenter__()) for one in members))
     assert set(attempts.most.values()) == {turns.AT_ONCE}
+    assert len(set(attempts.begun)) == len(attempts.begun) < SIZE * (SIZE - 3)
+    assert len(set(map(frozenset, attempts.begun))) == SIZE * (SIZE - 1) // 2
+    ring = [one.endpoint for one in sorted(members, key=lambda one: one.node_id)]
     for member in members:
-        nearest = list_nearest_first(member, [one for one in members if one is not member])
-        assert attempts.list_peers(member) == [one.endpoint for one in nearest]
+        at = ring.index(member.endpoint)
+        assert set(attempts.list_peers(member)[:4]) == {ring[at - step] for step in range(1, 5)}
 
 
 @virtual
@@ -155,3 +160,15 @@ async def test_a_request_that_is_withdrawn_before_its_turn_opens_no_connection(n
     await asyncio.sleep(2)
     assert all(isinstance(error, rapid.NotExecuted) for error in errors)
     assert len(attempts.begun) == turns.AT_ONCE
+
+
+@virtual
+async def test_a_listener_whose_connections_queue_up_polls_later_but_not_never(network, monkeypatch):
+    polls, poll = [], Exchange.poll
+    monkeypatch.setattr(Exchange, "poll", lambda *arguments: (polls.append(network.now), poll(*arguments)))
+    monkeypatch.setattr(turns.Turns, "is_busy", True)
+    one, other = await network.start(2)
+    async with Listener(one), Listener(other):
+        began = network.now
+        await network.until(lambda: polls, timeout=40)
+    assert polls[0] - began > watch.SKIPPED_TICKS * watch.TICK

@@ -64,6 +64,10 @@ class Calls(Protocol):
     ) -> Payload:
         """Send a request like :meth:`request`, but return a large response as a memoryview, uncopied."""
 
+    @property
+    def is_connecting(self) -> bool:
+        """Whether background requests are waiting for their turn to connect."""
+
     def hurry(self, to: Endpoint) -> None:
         """Let the background requests to a member connect without waiting for their turn."""
 

@@ -191,6 +191,11 @@ class Calls:
         notice = Message(NOTICE, next(self._ids), payload, _encode_name(service), inf)
         self._library.post(self._send_notice, to, notice)
 
+    @property
+    def is_connecting(self) -> bool:
+        """Whether background requests are waiting for their turn to connect."""
+        return self._turns.is_busy
+
     def hurry(self, to: Endpoint) -> None:
         """Let the background requests to a member connect now, because other work now waits for them."""
         self._library.post(self._hurry, to)

@@ -33,6 +33,11 @@ class Turns:
         self._steps_left: dict[asyncio.Future[bool], int] = {}
         self._adapting: asyncio.Task[None] | None = None
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether attempts are waiting for their turn. Any thread may read it."""
+        return bool(self._waiting)
+
     def request(self, turn: asyncio.Future[bool]) -> None:
         """Set ``turn`` to True when its attempt may begin. A future that is done by then takes no turn."""
         self._waiting.append(turn)
