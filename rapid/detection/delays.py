@@ -82,6 +82,7 @@ class Delays:
         self._timer_delays = deque[float](maxlen=TIMERS_KEPT)
         self._late: dict[Endpoint, float] = {}
         """By how much each subject's last answer missed the time to resend its probe."""
+        self._round_trips: dict[Endpoint, float] = {}
         self._lateness = 0.0
         """The delay that most subjects have."""
         self._peak, self._peak_at = 0.0, -inf
@@ -96,6 +97,7 @@ class Delays:
         """Set the subjects to measure in a view of ``size`` members. The ``kept`` ones keep their history."""
         self._size = size
         self._late = {subject: self._late[subject] for subject in kept} | dict.fromkeys(new, 0.0)
+        self._round_trips = {one: took for one, took in self._round_trips.items() if one in kept}
         self.links.watch(kept, new)
         self.links.minority = max(0, size - 1) // 2
         if not self._late:
@@ -110,6 +112,7 @@ class Delays:
 
     def on_answer(self, subject: Endpoint, round_trip: float, now: float) -> None:
         """Record the round-trip time of any answer of a subject."""
+        self._round_trips[subject] = round_trip
         self._set_late(subject, round_trip - self._limit / 2, now)
         self._add_lag(self._lateness, now)
 
@@ -120,9 +123,15 @@ class Delays:
         for that. Each further miss shrinks the estimate, so that a real outage is still noticed.
         """
         subject, late = edge.subject.endpoint, 0.0
+        self._round_trips.pop(subject, None)
         if is_silent and self._may_queue(now):
             late = now - edge.sent_at if self._is_first_busy_miss(edge, now) else self._late[subject] / 4
         self._set_late(subject, late, now)
+
+    @property
+    def latency(self) -> float:
+        """The shortest of the subjects' last round trips, which the network causes; 0 under overload."""
+        return 0.0 if self.queueing else min(self._round_trips.values(), default=0.0)
 
     # -- probes
 

@@ -17,6 +17,7 @@ from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.lease.keeper import FRESH, LeaseKeeper
+from rapid.protocol.lease.offers import has_offers
 from rapid.protocol.lease.own_lease import NUMBER_BITS, RETRY_AFTER, has_sentinels
 from rapid.protocol.lease.relay import Relay
 from rapid.protocol.lease.starvation import Starvation
@@ -60,7 +61,18 @@ class Leasing:
     def _may_lease(self, now: float) -> bool:
         context = self._context
         waits = self.departs or self.needs_new_view or not context.absence.may_hold(now)
-        return not waits and now >= context.embargo.until
+        return not waits and now >= context.embargo.until and not self._awaits_offer(now)
+
+    def _awaits_offer(self, now: float) -> bool:
+        """Return whether this member's first offer is on its way, before which a lease gives it no work.
+
+        When many start together, their requests would only delay the view with their offers.
+        """
+        context, wanted = self._context, self._context.identity.wanted
+        if self._sentinels is None or wanted is None or context.lease.until > -inf:
+            return False
+        is_new = now < context.lease.needed_since + context.settings.quorum_timeout
+        return is_new and has_offers(wanted) and not has_offers(context.member)
 
     @property
     def due(self) -> float:
@@ -124,7 +136,7 @@ class Leasing:
         if self._context.lease.released:
             keepers, self._await_release = self._await_release, {}
             for keeper, number in keepers.items():
-                self._send(keeper, self._grant(number, granted=False, now=now), now)
+                self._send(keeper, self._grant(keeper, number, granted=False, now=now), now)
 
     def on_looked(self, now: float) -> None:
         """Answer again the queries that arrived while this voter was searching for other clusters.
@@ -151,7 +163,7 @@ class Leasing:
                 self._keeper = self._keeper or self._create_keeper()
                 self._send_all(self._keeper.request(message.sender, number, now), now)
             case LeaseQuery():
-                self._on_query(message, now)
+                self._on_query(message, token, now)
             case LeaseGrant() if self._keeper is not None:
                 self._on_grant(self._keeper, message, now)
             case Lease() if self._may_lease(now) and self._accept(message, now):
@@ -170,7 +182,7 @@ class Leasing:
                 if message.number == self._relay.fetched[0]:
                     self._relay.on_lease(message, self._relay.fetched[1])
 
-    def _on_query(self, query: LeaseQuery, now: float) -> None:
+    def _on_query(self, query: LeaseQuery, token: Hashable | None, now: float) -> None:
         context = self._context
         context.lease.on_queried(now)
         if not context.lease.released:
@@ -180,7 +192,13 @@ class Leasing:
         is_free = context.decide_work(now) is Rule.WORK and context.absence.may_grant(now)
         granted = self._epoch.grants_leases and is_free
         asks = self._on_keeper(query.sender, now)
-        self._send(query.sender, self._grant(query.number, granted=granted, now=now, asks=asks), now)
+        grant = self._grant(query.sender, query.number, granted=granted, now=now, asks=asks)
+        if self._sentinels and token is not None and query.sender != self._epoch.configuration.first_voter:
+            context.outbox.answer(
+                token, query.sender, grant
+            )  # a takeover has no time for a second connection
+        else:
+            self._send(query.sender, grant, now)
 
     def _on_grant(self, keeper: LeaseKeeper, grant: LeaseGrant, now: float) -> None:
         if grant.request and self._steps_back(now):  # the request would start the next round
@@ -221,7 +239,7 @@ class Leasing:
     def _accept(self, lease: Lease, now: float) -> bool:
         own = self._context.lease
         is_relayed = self._sentinels is not None and lease.sender not in self._keepers
-        if not own.on_answered(lease, now, is_relayed=is_relayed):
+        if not own.on_answered(lease, now, is_relayed=is_relayed, latency=self._context.delays.latency):
             return False
         self._relay.on_lease(lease, own.sent_at(lease.number))
         if not own.is_waiting:
@@ -252,10 +270,12 @@ class Leasing:
         if is_retry and (member := view.member(message.sender)) is not None:
             self._context.probe(member)
 
-    def _grant(self, number: int, *, granted: bool, now: float, asks: bool = False) -> LeaseGrant:
+    def _grant(
+        self, keeper: Endpoint, number: int, *, granted: bool, now: float, asks: bool = False
+    ) -> LeaseGrant:
         """Build the answer to a keeper's query, with this member's own request if one is nearly due."""
         own, view = self._context.lease, self._epoch.configuration
-        request = own.number(now) if self._may_lease(now) and (asks or own.is_due_soon(now)) else 0
+        request = own.number(now, keeper) if self._may_lease(now) and (asks or own.is_due_soon(now)) else 0
         if request:
             self._follow_wait()
         former = max(0.0, own.former_until - now)

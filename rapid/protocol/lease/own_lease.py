@@ -57,6 +57,8 @@ FORGET = 0.9
 """The factor by which the remembered slowest answer decays with each new one."""
 LONGER_WAY = 1.01
 """The factor by which the remembered fastest answer grows with each new one."""
+ROUND_TRIPS = 2.5
+"""How many of the shortest round trips an answer may take without a queue: two, and some jitter."""
 REST_PER_DELAY = 10
 """The least time between two renewals, as a multiple of the time that requests keep waiting in a queue.
 Otherwise a slow keeper would never empty it."""
@@ -119,7 +121,7 @@ class OwnLease:
         """Whether a process has provably ended with all its work, so that its removal counts as a leave."""
         self._rng = rng
         self.used: bool = False
-        self._needed_since = -inf
+        self.needed_since = -inf
         self.until: float = -inf
         self.due: float = inf
         self.former_until: float = inf
@@ -131,8 +133,10 @@ class OwnLease:
         self._made_last_call = False
         self.joined: Sequence[Endpoint] = ()
         """The members that the current version has admitted."""
-        self.waits_since = self._asked_at = -inf
-        """When the first unanswered request was sent, and the last one to the keeper."""
+        self.waits_since = -inf
+        """When the first unanswered request was sent."""
+        self._open = BoundedDict[Endpoint, float](MOST_KEEPERS)
+        """When each keeper was sent a request that it has not answered."""
         self._was_paused = False
         """Whether the first unanswered request was long overdue."""
         self.expects_answer = True
@@ -167,6 +171,7 @@ class OwnLease:
         self.joined = () if cut is None else [member.endpoint for member in cut.joined]
         self._keepers = ()
         self._sent.clear()
+        self._open.clear()
         self._unanswered, self._excused, self._made_last_call = 0, 0, False
         self._durations.follow(configuration, now)
         self.duration = self._durations.held
@@ -193,7 +198,7 @@ class OwnLease:
 
     def use(self, used: bool, now: float) -> None:
         """Start or stop renewing the lease. The application must be doing no exclusive work."""
-        self.used, self._needed_since = used, now
+        self.used, self.needed_since = used, now
         self.until = self.until if used else -inf
         view = self._configuration
         if view is not None:
@@ -228,17 +233,17 @@ class OwnLease:
             asked = self._list_known_keepers(view, now)
         else:
             asked = self._try_keepers(view, now, has_voted, awaits_witness)
-        request = LeaseRequest(self._me, view.cluster_id, view.version, self.number(now), self.duration)
+        request = LeaseRequest(
+            self._me, view.cluster_id, view.version, self.number(now, *asked), self.duration
+        )
         return list(dict.fromkeys(asked)), request
 
     def _list_known_keepers(self, view: Configuration, now: float) -> list[Endpoint]:
-        """Return the first voter and its stand-in, unless they may still be working on the last request."""
+        """Return the first voter and its stand-in, unless they may still be working on an earlier request."""
         self._made_last_call |= now >= self._last_call
         patience = min(max(LONGEST_ROUND * self.duration, 2 * self._slowest), self.duration)
-        if self._unanswered and now < self._asked_at + patience:
-            return []
-        self._asked_at = now
-        return [one for one in (view.first_voter, self.stand_in) if one is not None and one in view]
+        known = (one for one in (view.first_voter, self.stand_in) if one is not None and one in view)
+        return [one for one in known if now >= self._open.get(one, -inf) + patience]
 
     def list_relays(self, view: Configuration, now: float) -> list[Endpoint]:
         """Return the neighbours to ask for their lease: one for each retry."""
@@ -310,10 +315,12 @@ class OwnLease:
         self._keepers = [first, *filter(None, chain.from_iterable(zip_longest(voters, neighbours)))]
         return self._keepers
 
-    def number(self, now: float) -> int:
-        """Return the number for a new lease request, record its send time, and schedule its retry."""
+    def number(self, now: float, *keepers: Endpoint) -> int:
+        """Return the number of a new request to these keepers, record its time, and schedule its retry."""
+        for keeper in keepers:
+            self._open[keeper] = now
         if not self._unanswered:
-            self.waits_since = self._asked_at = now
+            self.waits_since = now
             self._was_paused = now > self.due + LAST_CALL * self.duration
         self._unanswered += 1
         number = self._numbers = 1 + (
@@ -346,7 +353,10 @@ class OwnLease:
 
     def is_needed(self, now: float) -> bool:
         """Return whether this member or another one is known to depend on leases."""
-        return self.used or now < self.queried_at + self.duration
+        view = self._configuration
+        # hurrying a view change costs many members a flood, which is wasted before the first lease
+        is_starting = self.until == -inf and view is not None and has_sentinels(view)
+        return (self.used and not is_starting) or now < self.queried_at + self.duration
 
     @property
     def is_waiting(self) -> bool:
@@ -358,7 +368,7 @@ class OwnLease:
         view = self._configuration
         if not self.used or view is None or view.level < LEVEL_STARVATION:
             return False
-        return now > max(self.until, self._needed_since) + self.duration
+        return now > max(self.until, self.needed_since) + self.duration
 
     def is_due_soon(self, now: float) -> bool:
         """Return whether an answer to a keeper should contain a request, because one is due about now."""
@@ -369,15 +379,20 @@ class OwnLease:
         """Skip this renewal, and check again after one lease."""
         self.due = now + self.duration
 
-    def on_answered(self, lease: Lease, now: float, *, is_relayed: bool = False) -> bool:
+    def on_answered(
+        self, lease: Lease, now: float, *, is_relayed: bool = False, latency: float = 0.0
+    ) -> bool:
         """Extend the lease by a keeper's answer, and return whether the answer was accepted.
 
         It is accepted if it matches a recent request of this epoch, and the member still uses leases.
+        ``latency`` is the network's round trip, in seconds.
         """
         sent, view = self._sent.get(lease.number), self._configuration
         if sent is None or view is None or not self.used:  # a leave would wait for the revived lease
             return False
         until = sent - lease.age + at_most(self.duration)
+        if sent >= self._open.get(lease.sender, inf):
+            del self._open[lease.sender]
         if lease.sender == view.first_voter:
             self.stand_in = None
         # a longer lease from before a shorter duration must not stop the renewals
@@ -391,20 +406,23 @@ class OwnLease:
             self._unanswered, self._excused, self._made_last_call = 0, 0, False
             self._rest *= FORGET
             self._schedule_renewal(
-                view, sent, until, 0.0 if is_relayed else self._measure(view, lease, now), now
+                view, sent, until, 0.0 if is_relayed else self._measure(view, lease, latency, now), now
             )
         elif is_first and has_sentinels(view) and not is_relayed:
-            self._measure(view, lease, now)  # another member was faster, which must not hide this one's queue
+            self._measure(
+                view, lease, latency, now
+            )  # another member was faster, which must not hide this one's queue
         return True
 
-    def _measure(self, view: Configuration, lease: Lease, now: float) -> float:
+    def _measure(self, view: Configuration, lease: Lease, latency: float, now: float) -> float:
         """Estimate the keeper's queue from its answer, and return how many seconds earlier to renew."""
         took, last = now - self._sent[lease.number], self._answers.get(lease.sender, Answer())
         # the part of the keeper's round that came before the request took at most the age of the grants
         fastest = min(took + lease.age, last.fastest * LONGER_WAY)
         self._answers[lease.sender] = Answer(lease.number, took, now, fastest)
         # a pause makes one answer slow, or several that come together
-        queued = min(took, last.took, now - last.at) - fastest
+        # resting does not help if the network has slowed down
+        queued = min(took, last.took, now - last.at) - max(fastest, ROUND_TRIPS * latency)
         if view.size <= FEW:  # so few requests make no queue: a member is slow, and resting would not help
             queued = 0.0
         self._rest = min(max(REST_PER_DELAY * queued, self._rest), LONGEST_REST * self.duration)

@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cached_property
 from math import inf
-from operator import attrgetter
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
@@ -23,7 +22,7 @@ from rapid.protocol.lease import own_lease
 from rapid.protocol.lease.keeper import FRESH, order_voters
 from rapid.protocol.lease.offers import has_offers
 
-SLOWER = 3
+SLOWER = 2
 """A voter counts as silent when it has taken so many times as long as the first one that answered."""
 LATE = 0.3
 """The fraction of a lease without an answer after which a sentinel asks the second voter in any case. The
@@ -41,7 +40,8 @@ class Takeover:
         self.since = since
         self._context = context
         self._sentinels = sentinels
-        self._wait = context.lease.retry_after(since) / 2
+        self._retry_at = since + context.lease.retry_after(since)
+        self._wait = (self._retry_at - since) / 2
         self._late_at = since + LATE * context.lease.duration
         self._probed_at = self._decides_at = inf
         self._answered: set[Endpoint] = set()
@@ -62,7 +62,7 @@ class Takeover:
         """Probe the first voters unless it is too early, and return when to try again."""
         context, rank, own = self._context, self._sentinels.rank, self._context.lease
         if rank >= own_lease.MOST_KEEPERS:
-            return inf
+            return self._late_at if now < self._late_at else inf
         again = now + max(own.duration, now - self.since)
         if rank > own_lease.RETRIED:
             if now < (turn := self.since + (rank - own_lease.RETRIED + 2) * self._wait):
@@ -92,9 +92,17 @@ class Takeover:
 
     def list_keepers(self, now: float) -> Sequence[Endpoint]:
         """Return the keeper to ask in addition to the first voter, if any."""
-        if not self._has_decided:
-            return ()
-        context, voters = self._context, self._sentinels.voters
+        context = self._context
+        if self._probed_at == inf:
+            # the view does not show this member's need for a lease, so the sentinels may use none
+            is_alone = (
+                now >= self._late_at and context.lease.expects_answer and not has_offers(context.member)
+            )
+            return self._sentinels.voters[1:2] if is_alone else ()
+        voters = self._sentinels.voters
+        if not self._has_decided:  # on a slow network, the answers would come too late to save the lease
+            is_late = now >= self._retry_at and context.lease.expects_answer
+            return voters[1:2] if is_late and voters[0] not in self._answered else ()
         alive = [voter for voter in voters if voter in self._answered or voter == context.me]
         if alive[0] == voters[0] and (now < self._late_at or not context.lease.expects_answer):
             return ()
@@ -120,10 +128,9 @@ class Sentinels:
 
     @cached_property
     def rank(self) -> int:
-        """This member's place among those with offers, since only they notice that a keeper is missing."""
-        members = sorted(self.view.members, key=attrgetter("node_id"))
-        users = [one.endpoint for one in members if has_offers(one)] or [one.endpoint for one in members]
-        return users.index(self._me) if self._me in users else len(members)
+        """This member's place among the sentinels. Members with offers come first, since they use leases."""
+        members = sorted(self.view.members, key=lambda one: (not has_offers(one), one.node_id))
+        return next((rank for rank, one in enumerate(members) if one.endpoint == self._me), len(members))
 
     def precedes(self, keeper: Endpoint) -> bool:
         """Return whether this keeper comes before this member in the order of the keepers."""

@@ -110,3 +110,26 @@ def test_the_check_finds_a_stampede_that_sustains_itself():
     _, seconds, keepers = spikes.run_world(3, level=LEVEL_0_7)
     assert seconds is None
     assert keepers > 10
+
+
+@pytest.mark.parametrize("round_trip", [0.1, 0.15])
+@pytest.mark.parametrize("size", [12, 26])
+def test_a_keeper_is_replaced_in_time_after_the_network_has_slowed_down(size, round_trip):
+    owners = Owners(size, size)
+    world, keeper = owners.world, owners.keepers[0]
+    world.link(ANY, ANY, Link(latency=Uniform(0.45 * round_trip, 0.55 * round_trip)))
+    world.run(10.0)
+    world.crash(keeper, silent=True)
+    world.run(3.0)
+    assert not owners.interrupted(besides=[keeper])
+
+
+def test_members_without_offers_replace_the_keeper_although_no_sentinel_uses_a_lease():
+    owners = Owners(20, 20)
+    world, idle = owners.world, owners.keepers[: own_lease.MOST_KEEPERS]
+    for member in idle:
+        world.call(world.processes_of(member)[-1], lambda node, now: node.use_lease(False, now))
+    world.run(1.0)
+    world.crash(idle[0], silent=True)
+    world.run(3.0)
+    assert not owners.interrupted(besides=idle)
