@@ -127,12 +127,14 @@ class Monitor:
         others: Sequence[Endpoint] = (),
         *,
         after_failure: bool = False,
+        left: int = 0,
     ) -> None:
         """Monitor the subjects of a new configuration; edges to the same processes keep their history.
 
         ``joined`` is the number of new members. Many delay the first probes; see :mod:`slow_start`.
         ``others`` are probed as well, and never reported. ``after_failure`` says that the view has removed a
         failed member: a busy member then goes on deferring probes, while the decision reaches the others.
+        If many members have ``left``, the first probes are spread too.
         """
         self._pacing.align(configuration.size)
         self._size = configuration.size
@@ -150,7 +152,10 @@ class Monitor:
             rings = ring_bits(watched, endpoint)
             edge = self.edges.get(endpoint)
             if edge is None or edge.subject.node_id != subject.node_id or endpoint in returned:
-                edge = Edge(subject, rings, self._make_failure_detector(), first_probe)
+                at = first_probe
+                if left > slow_start.BULK_LEAVE and rings:
+                    at = max(at, self._pacing.after_leaves(rings, now))
+                edge = Edge(subject, rings, self._make_failure_detector(), at)
                 edge.starts_slowly = slow_start.is_needed(gathering, self._settings.probe_interval)
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge

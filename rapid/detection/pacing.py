@@ -94,6 +94,11 @@ class Pacing:
         """Return when to probe new subjects, whose crowd took ``gathering`` seconds to gather."""
         return self.next_tick(now + slow_start.estimate_spread(gathering, self._settings.probe_interval))
 
+    def after_leaves(self, rings: int, now: float) -> float:
+        """Return when to probe a new subject on these rings, after many members have left: ring by ring."""
+        turn = (rings.bit_length() - self._share) / self._settings.k
+        return now + (1 + slow_start.AFTER_LEAVES * turn) * self._settings.probe_interval
+
     def after_turn(self, probed: Edge, edges: Iterable[Edge], now: float) -> float:
         """Return when to probe the next new subject: after a mass join, a member connects to one at a time.
 

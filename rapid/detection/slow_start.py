@@ -1,4 +1,4 @@
-"""When a member first probes its new subjects after a bulk join.
+"""When a member first probes its new subjects after a bulk join, or after many have left.
 
 Each first probe opens a connection, which costs as much as six answered probes. Where members share machines,
 N x K connections at once delay the view for those that lack it, and the next failure's reports. So a member
@@ -15,6 +15,10 @@ from rapid.detection.edge import Edge
 
 BULK_JOIN = 30
 """The number of new members in one view above which the first probes wait."""
+BULK_LEAVE = 8
+"""The number of leaves in one view above which the first probes are spread, so that leases stay punctual."""
+AFTER_LEAVES = 3
+"""The intervals over which they are spread."""
 SPREAD = 0.75
 """The wait of the first probes, as a share of the time that the crowd took to gather."""
 LONGEST_DELAY = 20

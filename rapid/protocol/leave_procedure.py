@@ -10,6 +10,7 @@ from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.audience import FANOUT, asked
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.lease.offers import has_offers
 from rapid.protocol.messages import Leaving
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import LeaveDelayed
@@ -20,6 +21,10 @@ LONGEST_STAY = 4
 """How many ``leave_timeout`` a needed voter stays at most. That is enough to detect and remove a failure."""
 CHECK_TIME = 1.5
 """How many ``probe_timeout`` before its timeout a leaving voter begins to probe the others."""
+MANY_LEAVERS = 8
+LINGER = 0.2, 0.6
+"""The fractions of a lease between which more than ``MANY_LEAVERS`` end. On shared hosts, their exits would
+take the CPU time just when the owners that stay need their first lease on the new view."""
 
 
 def longest_leave(settings: Settings) -> float:
@@ -67,6 +72,9 @@ class LeaveProcedure:
         """The configuration without this voter, one of whose members must learn of it."""
         self._observers: set[Endpoint] = set()
         """The observers that leave with all other members, and have not confirmed that yet."""
+        self._connected: list[Endpoint] = []
+        """The subjects that remain, until they have been reminded."""
+        self._lingers_until: float | None = None
         self._stays = False
         self._check_time = CHECK_TIME * context.settings.probe_timeout
         self.check = VoteCheck(context)
@@ -135,6 +143,13 @@ class LeaveProcedure:
         """Start to wait until a remaining member knows of this voter's removal, and schedule probes."""
         self._successor, self.probe_at = successor, now + self._context.settings.gossip_interval
 
+    def spare_others(self, view: Configuration, successor: Configuration, now: float) -> None:
+        """Keep the end of many members, which ``successor`` lacks, from delaying the rest."""
+        context = self._context
+        self._connected = [one for one in dict.fromkeys(view.subjects(context.me)) if successor.votes(one)]
+        if view.size - successor.size > MANY_LEAVERS and any(map(has_offers, successor.members)):
+            self._lingers_until = now + context.rng.uniform(*LINGER) * context.lease.duration
+
     def await_observers(self, view: Configuration, cut: Cut) -> None:
         """Wait for this member's observers to confirm a cut after which no member remains."""
         leavers = {removal.endpoint for removal in cut.removed if removal.left}
@@ -146,6 +161,8 @@ class LeaveProcedure:
         if self._successor is not None and now >= self.probe_at:
             self.probe_at = now + context.settings.probe_timeout / 2
             voters = [member for member in self._successor.members if member.votes]
+            voters = [voter for voter in voters if voter.endpoint in self._connected] or voters
+            self._connected = []
             for voter in context.rng.sample(voters, min(len(voters), FANOUT)):
                 context.probe(voter)
 
@@ -157,6 +174,9 @@ class LeaveProcedure:
             return False
         self._observers -= {peer}
         if self._observers:
+            return False
+        if self._lingers_until is not None:
+            self.due, self.probe_at, self._is_unconfirmed = min(self.due, self._lingers_until), inf, False
             return False
         self.due = inf
         return True

@@ -316,7 +316,8 @@ def begin_epoch(
     # a snapshot does not tell which members are new
     new = view.size if cut is None else len(cut.joined)
     has_failed = cut is not None and not all(gone.left for gone in cut.removed)
-    parts.monitor.configure(view, context.me, now, new, compared, after_failure=has_failed)
+    left = 0 if cut is None or not context.lease.used else sum(gone.left for gone in cut.removed)
+    parts.monitor.configure(view, context.me, now, new, compared, after_failure=has_failed, left=left)
     parts.search.schedule(now)
     parts.join_handler.enter(None if joined else before, epoch, cut, now)
     state.follow(parts.monitor.faulty(now), now)
@@ -441,6 +442,8 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
         state.leave.on_decided(without_me, now, is_needed=is_needed and not context.has_left)
         if state.epoch.votes and without_me.size:
             state.leave.hand_over(without_me, now)
+        if state.epoch.takes_own_requests and context.me in view:
+            state.leave.spare_others(view, without_me, now)
         parts.state = Departing(state.leave, None if context.has_left else state.epoch)
         return
     if state.has_arrived:

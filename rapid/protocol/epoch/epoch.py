@@ -345,7 +345,7 @@ class Epoch:
 
     def receive(self, batch: GossipBatch, now: float) -> None:
         """Merge a peer's gossip about this epoch."""
-        source, count = batch.sender, self.gossip.count
+        source, count, had_proposals = batch.sender, self.gossip.count, bool(self.agreement.proposals)
         if self._convergecast is not None:
             self._convergecast.on_batch(batch, now)
         if not self.awaits_majority:  # gossip may have waited for this address since before the restart
@@ -362,10 +362,8 @@ class Epoch:
             self._writes.add(write, source, now)
         if self.agreement.receive(batch, now):
             self._quorum_check.classic_round(now)
-        for joiner in self._proposer.on_proposals() if batch.proposals else ():
-            alert = Alert(None, joiner, Status.UP, (1 << self.configuration.k) - 1)
-            if self._alerted is not None and not self.detector.rings_reported(process_of(alert)):
-                self._alerted(self.configuration, alert)  # the collector's, which has not travelled
+        if batch.proposals:
+            self._on_proposals(is_first=not had_proposals)
         is_awaited = self._proposer.on_heard(source, now)
         # most batches have nothing new
         if is_awaited or self.gossip.count != count or self.agreement.instance.pending_messages:
@@ -473,6 +471,20 @@ class Epoch:
         return joiners
 
     # -- helpers
+
+    def _on_proposals(self, *, is_first: bool) -> None:
+        """Pass on to ``alerted`` the alerts behind a proposal that has travelled without them."""
+        rings = (1 << self.configuration.k) - 1
+        alerts = [Alert(None, joiner, Status.UP, rings) for joiner in self._proposer.on_proposals()]
+        if self._alerted is None:
+            return
+        for cut in self.agreement.proposals.values() if is_first and self.takes_own_requests else ():
+            leavers = (Member(gone.endpoint, gone.node_id) for gone in cut.removed if gone.left)
+            alerts += (Alert(one.endpoint, one, Status.LEAVING, rings) for one in leavers)
+            alerts += (Alert(one.endpoint, one, Status.UPDATED, rings) for one in cut.updated)
+        for alert in alerts:
+            if not self.detector.rings_reported(process_of(alert)):
+                self._alerted(self.configuration, alert)
 
     def _on_flood(self, now: float) -> None:
         self._proposer.on_flood(now)

@@ -53,12 +53,13 @@ class Requests:
             return
         self._subjects.add(subject)
         self._first = min(self._first, now)
-        settings = self._context.settings
-        if len(self._subjects) == 1 and self._batch.is_calm(subject, now):
-            self._quiet_at = now + settings.join_idle_window
-        else:  # busy members pass requests on late, and each further view would add to their load
-            quiet_at = min(now + settings.batch_idle_window, self._first + settings.batch_max_delay)
-            self._quiet_at = quiet_at + self._context.delays.gossip_pause(now)
+        settings, delays = self._context.settings, self._context.delays
+        is_single = len(self._subjects) == 1 and self._batch.is_calm(subject, now)
+        window = settings.join_idle_window if is_single else settings.batch_idle_window
+        # busy or distant members pass requests on late, and each further view would add to their load
+        quiet_at = now + window + delays.gossip_pause(now) / 2 + delays.latency
+        latest = self._first + settings.batch_max_delay * delays.patience(now) + delays.latency
+        self._quiet_at = now if len(self._subjects) == self._configuration.size else min(quiet_at, latest)
 
     def on_flood(self, now: float) -> None:
         """Begin the turns anew, because the requests reach the voters after the tree's root only now."""

@@ -10,6 +10,7 @@ Above each size, the protocol behaves as follows:
 - 7 members: a leave waits for unstable subjects.
 - 8 members: it spreads lease requests, and slows them down for a queue. Only sentinels ask further keepers.
   Further classic rounds start at random times.
+- 8 leavers: they linger, and the owners that stay spread their first probes.
 - 8 joiners: a sponsor in a crowd gets sponsors of its own.
 - 16 joiners: it admits them as a crowd, without alerts.
 - 16 voters: the quorum check probes a sample. A member asks only 16 as keepers, or about a replaced member.
@@ -49,7 +50,7 @@ from rapid.protocol.epoch import (
     quorum_check,
     random_sync,
 )
-from rapid.protocol.join import founding, pacing, replacement
+from rapid.protocol.join import founding, obstacles, pacing, replacement
 from rapid.protocol.lease import keeper, own_lease
 from rapid.protocol.recovery import search, witness
 
@@ -73,7 +74,7 @@ THRESHOLDS = (
     Threshold("SAMPLE", (random_sync, quorum_check), 6),
     Threshold("MOST_KEEPERS", (own_lease,), 3),
     Threshold("ASKING", (replacement,), 4),
-    Threshold("LONG_LIST", (pacing, founding, bulk_join), 1),
+    Threshold("LONG_LIST", (pacing, founding, obstacles, bulk_join), 1),
     Threshold("FEW_STAYING", (departures,), 3),
     Threshold("SCOUTS", (search,), 5),
     Threshold("ASKED_FOR_CLEARANCE", (witness,), 3),

@@ -10,6 +10,7 @@ from rapid.detection.alert import Alert, Status
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_0_7
 from rapid.protocol.epoch.departures import Departures
+from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.settings import Settings
 from rapid.simulation import World
@@ -215,3 +216,12 @@ def test_a_member_has_all_rings_only_for_its_own_request(status, is_own):
         1.0, alerts=(Alert(subject if is_own else other, VIEW.member(subject), status, ALL_RINGS),)
     )
     assert member.context.stats["rejected:alert_not_an_observer"] == 1
+
+
+def test_the_callback_for_alerts_hears_of_a_leave_that_only_a_proposal_has_brought():
+    member, told = Proband(), []
+    member.epoch = Epoch(member.context, VIEW, 0.0, lambda view, alert: told.append(alert))
+    leaver = member.others[0]
+    for now in 1.0, 1.01:
+        member.receive(now, proposals=(cut_of(left=[leaver]),))
+    assert told == [Alert(leaver, VIEW.member(leaver), Status.LEAVING, ALL_RINGS)]
