@@ -26,6 +26,7 @@ from rapid.protocol.messages import (
 from rapid.protocol.outputs import JoinDelayed, Left
 from rapid.protocol.parts import Parts, State
 from rapid.protocol.reasons import Reason
+from rapid.protocol.recovery.gathering import number_seed
 from rapid.protocol.states import Joining, Rejoining
 from rapid.protocol.transitions import close, follow_attempt, give_up
 
@@ -60,8 +61,8 @@ def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: fl
 
 
 def verify_joiner(parts: Parts, state: State, ack: ProbeAck, token: Token, now: float) -> None:
-    # a numbered probe may have gone to a seed's listed address, and says nothing about the advertised one
-    if not ack.sequence:
+    # a probe of a seed's listed address says nothing about the advertised one, unless they are the same
+    if ack.sequence in (0, number_seed(ack.sender)):
         parts.join_handler.on_answered(ack.sender, ack.node_id, now)
 
 
