@@ -137,7 +137,7 @@ class Epoch:
             measure_noise,
             context.delays.patience,
         )
-        self.takes_own_requests = audience.reports_own_requests(configuration, settings.full_mesh_limit)
+        self.takes_own_requests: bool = audience.reports_own_requests(configuration, settings.full_mesh_limit)
         requests = Requests(context, configuration, self.detector, self.batch)
         self._proposer = proposer = Proposer(
             context,

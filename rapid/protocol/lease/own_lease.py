@@ -121,7 +121,7 @@ class OwnLease:
         """Whether a process has provably ended with all its work, so that its removal counts as a leave."""
         self._rng = rng
         self.used: bool = False
-        self.needed_since = -inf
+        self.needed_since: float = -inf
         self.until: float = -inf
         self.due: float = inf
         self.former_until: float = inf
@@ -133,17 +133,17 @@ class OwnLease:
         self._made_last_call = False
         self.joined: Sequence[Endpoint] = ()
         """The members that the current version has admitted."""
-        self.waits_since = -inf
+        self.waits_since: float = -inf
         """When the first unanswered request was sent."""
         self._open = BoundedDict[Endpoint, float](MOST_KEEPERS)
         """When each keeper was sent a request that it has not answered."""
         self._was_paused = False
         """Whether the first unanswered request was long overdue."""
-        self.expects_answer = True
+        self.expects_answer: bool = True
         """False if a vote or a witness explains why the last request is unanswered."""
         self.stand_in: Endpoint | None = None
         """The fallback keeper that serves this member, until the first voter answers again."""
-        self.queried_at = -inf
+        self.queried_at: float = -inf
         self._unanswered = 0
         """The number of consecutive requests without a timely answer."""
         self._excused = 0

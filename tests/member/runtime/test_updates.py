@@ -121,7 +121,7 @@ async def test_an_update_ends_when_the_member_is_closed() -> None:
 async def test_members_of_an_older_version_keep_others_from_updates(monkeypatch: pytest.MonkeyPatch) -> None:
     async with Cluster(ANY) as a:
         with monkeypatch.context() as older:
-            older.setattr("rapid.protocol.node.LEVEL_UPDATES", 9)
+            older.setattr("rapid.protocol.node.LEVEL_UPDATES", 99)
             with pytest.raises(rapid.StateError, match="newer version"):
                 await a.update(metadata={"a": "b"})
         assert a.status.state.is_ready
