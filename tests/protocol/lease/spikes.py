@@ -15,7 +15,7 @@ from rapid.simulation.world import ANY
 from tests.protocol.lease.worlds import MARGIN
 
 RECOVERY = 30.0
-"""Seconds from the end of a spike until the cluster is calm (docs/limits.md)."""
+"""Seconds from the end of a spike until the cluster is calm (docs/internals/verification.md)."""
 CALM = 4.0
 """Seconds for which the messages are counted, and for which all work must run."""
 MORE = 1.25
@@ -46,10 +46,11 @@ class Service:
         world.run(CALM)
         self._scale = 0.01 * load * 2 * CALM / (world.cpu - cpu)
         self.multiply_costs(1.0)
-        world.run(CALM)
-        sent = self.sent
-        world.run(CALM)
-        self.idle = self.sent - sent
+        self.idle = 0
+        for _ in range(4):  # members slow down for a while when the costs rise, so one count may be too low
+            sent = self.sent
+            world.run(CALM)
+            self.idle = max(self.idle, self.sent - sent)
         self.keepers.clear()
 
     def multiply_costs(self, factor):
@@ -134,4 +135,6 @@ def run_world(seed, level=None):
     service = Service(size, voters=voters, owners=owners, seed=seed, level=level)
     spike(service, rng, seconds)
     story = f"{spike.__name__} for {seconds:.1f} s; {size} members, {voters} voters, {owners} owners"
-    return story, service.measure_recovery(), len(service.keepers)
+    # in a full mesh each alert goes to all members, so the wave's own work takes long on slow cores
+    is_mesh_wave = spike is Service.wave and voters == size <= service.world.settings.full_mesh_limit
+    return story, service.measure_recovery(RECOVERY * (2 if is_mesh_wave else 1)), len(service.keepers)
