@@ -57,7 +57,8 @@ class Requests:
         is_single = len(self._subjects) == 1 and self._batch.is_calm(subject, now)
         window = settings.join_idle_window if is_single else settings.batch_idle_window
         # busy or distant members pass requests on late, and each further view would add to their load
-        quiet_at = now + window + delays.gossip_pause(now) / 2 + delays.latency
+        lag = delays.lag(now) if is_single else delays.gossip_pause(now) / 2
+        quiet_at = now + window + lag + delays.latency
         latest = self._first + settings.batch_max_delay * delays.patience(now) + delays.latency
         self._quiet_at = now if len(self._subjects) == self._configuration.size else min(quiet_at, latest)
 
