@@ -1,4 +1,4 @@
-"""Nine real processes use TLS, shards, a lock, a schedule and messages for hours. Needs root on Linux.
+"""Real processes use TLS, shards, a lock, a schedule and messages for hours. Needs root on Linux.
 
 The faults are kills, pauses, rolling restarts and a flapping link. Besides the nemesis's checks, no tick may
 run twice, no message may be repeated or lost in silence, and all features must resume after the faults. Three
@@ -23,8 +23,8 @@ from .nemesis import RECOVERY, Nemesis, report
 from .soak_worker import FRESH, LOCK
 from .workers import ROOT, Workers
 
-HOSTS = range(9)
-MORTAL, LASTING = HOSTS[:6], HOSTS[6:]
+LASTING = 3
+"""This many hosts, the last ones, are never killed."""
 GROWTH = {"kB": 1.05, "descriptors": 1, "threads": 1}
 """The median of a process's last quarter may be at most this factor above the peak of its second quarter."""
 FEWEST_SAMPLES = 5
@@ -46,8 +46,8 @@ class SoakWorkers(Workers):
             and all(senders <= set(newest.get((one, "heard"), {}).get("senders", ())) for one in owners)
         )
 
-    def record_usage(self):
-        for name, process in (self.running[host] for host in LASTING if host in self.running):
+    def record_usage(self, hosts):
+        for name, process in (self.running[host] for host in hosts if host in self.running):
             proc = Path(f"/proc/{process.pid}")
             status = dict(line.split(":", 1) for line in (proc / "status").read_text().splitlines())
             memory, threads = int(status["VmRSS"].split()[0]), int(status["Threads"])
@@ -62,20 +62,20 @@ class Soak(Nemesis):
         return [self.kill, self.kill, self.stop, self.stop, self.flap, self.flap, self.roll]
 
     def kill(self):
-        for host in self._some(self._workers.running.keys() & set(MORTAL)):
+        for host in self._some(self._workers.running.keys() & set(self._hosts[:-LASTING])):
             self._workers.kill(host)
 
     def flap(self):
-        host, direction = self._random.choice(HOSTS), self._random.choice([1, -1])
+        host, direction = self._random.choice(self._hosts), self._random.choice([1, -1])
         for _ in range(self._random.randint(2, 5)):
-            self._set_losses({(host, other)[::direction]: 100 for other in HOSTS if other != host})
+            self._set_losses({(host, other)[::direction]: 100 for other in self._hosts if other != host})
             self._workers.wait(self._random.uniform(1, 8))
             self.heal()
             self._workers.wait(self._random.uniform(1, 8))
 
     def roll(self):
         workers = self._workers
-        for host in MORTAL:
+        for host in self._hosts[:-LASTING]:
             if host in workers.running.keys() - workers.stopped:
                 workers.terminate(host)
                 if not workers.wait(30, lambda host=host: host not in workers.running):
@@ -86,7 +86,7 @@ class Soak(Nemesis):
 
     def recover(self, whole=False):
         has_recovered = super().recover(whole)
-        self._workers.record_usage()
+        self._workers.record_usage(self._hosts[-LASTING:])
         return has_recovered
 
 
@@ -99,8 +99,8 @@ def find_problems(entries):
     for entry in entries:
         if entry["kind"] == "usage":
             samples[entry["process"]].append(entry)
-    if len(samples) != len(LASTING):
-        yield f"{len(samples)} processes ran on the {len(LASTING)} lasting hosts"
+    if len(samples) != LASTING:
+        yield f"{len(samples)} processes ran on the {LASTING} lasting hosts"
     for process, own in samples.items():
         if (quarter := len(own) // 4) < FEWEST_SAMPLES:
             yield f"{process} has too few samples for a trend"
@@ -113,10 +113,10 @@ def find_problems(entries):
                 yield f"{process} grew from {early} to {late:g} {name}"
 
 
-def run(seed, seconds, folder, listed):
+def run(seed, seconds, folder, members, listed):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     os.environ["RAPID_SECRET"] = secrets.token_urlsafe(32)
-    with Network(len(HOSTS)) as network, SoakWorkers(folder) as workers:
+    with Network(members) as network, SoakWorkers(folder) as workers:
         workers.record("setup", name="state", seed=seed)
         Soak("state", seed, network, workers, ROOT, listed).run(seconds)
         if not workers.wait(LONGEST_DAMPING + RECOVERY, workers.agree):
@@ -129,6 +129,7 @@ def main():
     add = parser.add_argument
     add("--seconds", type=float, default=7200, help="how long the faults last (default: 7200)")
     add("--seed", type=int, default=Random().randrange(10**6), help="of the faults (default: a new one)")
+    add("--members", type=int, default=9, help="how many processes run (default: 9)")
     add("--list-all", action="store_true", help="give every member as a seed, not only three")
     add("--judge", type=Path, metavar="FOLDER", help="only judge the logs of an earlier run")
     options = parser.parse_args()
@@ -138,7 +139,8 @@ def main():
             parser.error(f"cannot create a network: {reason}")
         folder = ROOT / "build" / "soak" / f"{time.strftime('%Y%m%d-%H%M%S')}-{options.seed}"
         print(f"seed {options.seed}, {options.seconds:g} s, logs in {folder}", flush=True)
-        run(options.seed, options.seconds, folder, len(HOSTS) if options.list_all else None)
+        listed = options.members if options.list_all else None
+        run(options.seed, options.seconds, folder, options.members, listed)
     return 0 if report(folder, find_problems) else 1
 
 
