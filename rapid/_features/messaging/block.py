@@ -17,6 +17,7 @@ from rapid._base.concurrency.tasks import is_cancelled
 from rapid._base.isolation import isolate
 from rapid._base.log import log
 from rapid._features.messaging.exchange import Exchange
+from rapid._features.messaging.grace import Grace
 from rapid._features.messaging.inbox import Inbox
 from rapid._features.messaging.ledger import Ledger
 from rapid._features.messaging.watch import Watch
@@ -49,8 +50,6 @@ GREETING_TIMEOUT = 1.0
 """Seconds that entering waits for a member that does not answer."""
 EXIT_TIMEOUT = 2.0
 """Seconds that the exit waits for listeners that make no progress, and again for its own handlers."""
-CALL_GRACE = 10.0
-"""Seconds from the start of a call for which a normal exit waits for it: its caller's default timeout."""
 WARNING_INTERVAL = 10.0
 """The minimum time in seconds between two warnings of one kind. The counters still count every event."""
 
@@ -106,7 +105,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
     Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s. Running
-    handlers then get 2 s to finish, but a normal exit lets a call run until it is 10 s old.
+    handlers then get 2 s to finish, but a normal exit lets a call run until it is 10 s old. Nested contexts
+    share those 10 s. End a long poll yourself before the exit, or it delays the leave by that long.
 
     One sender's messages may share a task, so a late cancellation of that task fails the message that is then
     running.
@@ -212,10 +212,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         try:
             await self._exchange.finish(EXIT_TIMEOUT)
             self._served.close()  # first, so that no new handler starts while those that run may finish
-            deadline = self._loop.time() + EXIT_TIMEOUT
+            deadline = (now := self._loop.time()) + EXIT_TIMEOUT
             for call, began in self._calls.copy().items() if kind is None else ():
                 if not self._services.closed:
-                    await asyncio.wait([call], timeout=max(0.0, began + CALL_GRACE - self._loop.time()))
+                    end = self._services.shared(Grace).find_end(began, now)
+                    await asyncio.wait([call], timeout=max(0.0, end - self._loop.time()))
             while (running := [*self._inbox.tasks, *self._calls]) and self._loop.time() < deadline:
                 if (await asyncio.wait(running, timeout=deadline - self._loop.time()))[1]:
                     break

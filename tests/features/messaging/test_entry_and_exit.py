@@ -101,3 +101,34 @@ async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(net
         await stopping.leave()
         (outcome,) = await asyncio.gather(call, return_exceptions=True)
     assert outcome == b"done" if work == takes else isinstance(outcome, rapid.OutcomeUnknown)
+
+
+@virtual
+async def test_nested_contexts_share_one_wait_for_their_calls(network):
+    (caller, stopping), polled = await network.start(2), set()
+
+    async def hang(sender, payload):
+        polled.add(payload)
+        await asyncio.Event().wait()
+
+    async def poll(topic):
+        async with rapid.messages(caller, topic) as peers:
+            while True:
+                with suppress(rapid.CallError):
+                    await peers.call(stopping.me, topic.encode(), timeout=1)
+                await asyncio.sleep(0.1)
+
+    polls = [asyncio.create_task(poll(topic)) for topic in "abc"]
+    for _ in range(2):  # a later exit gets the whole time again
+        async with (
+            rapid.messages(stopping, "a", hang),
+            rapid.messages(stopping, "b", hang),
+            rapid.messages(stopping, "c", hang),
+        ):
+            polled.clear()
+            await network.until(lambda: len(polled) == 3)
+            began = network.now
+        assert network.now - began == pytest.approx(10 + 2 + 2, abs=1.2)
+        await asyncio.sleep(30)
+    for task in polls:
+        task.cancel()
