@@ -106,10 +106,10 @@ class Takeover:
         alive = [voter for voter in voters if voter in self._answered or voter == context.me]
         if alive[0] == voters[0] and (now < self._late_at or not context.lease.expects_answer):
             return ()
+        if self._is_overloaded(now):
+            return voters[1:2]
         # all sentinels move on together, and so rarely that an overload can end in between
         turn = int((now - self.since) / context.settings.quorum_timeout) * context.lease.expects_answer
-        if self._is_overloaded(now) or (now >= context.lease.until and not turn):
-            return voters[1:2]  # no lease is left that would justify a wrong choice
         others = [voter for voter in alive if voter != voters[0]]
         return [others[turn % len(others)]] if others else ()
 

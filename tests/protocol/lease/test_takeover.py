@@ -133,3 +133,16 @@ def test_members_without_offers_replace_the_keeper_although_no_sentinel_uses_a_l
     world.crash(idle[0], silent=True)
     world.run(3.0)
     assert not owners.interrupted(besides=idle)
+
+
+@pytest.mark.parametrize("first", [1, 2, 3])
+def test_work_resumes_after_an_outage_from_which_the_first_keepers_do_not_return(first):
+    owners = Owners(15, 15)
+    world, failed, others = owners.world, owners.keepers[:first], owners.keepers[first:]
+    world.crash(failed, silent=True)
+    world.isolate(others)
+    world.run(2.0)
+    world.heal()
+    assert owners.interrupted(besides=failed), "the outage is too short to test anything"
+    assert world.run_until(lambda: all(owners.left(one) > 0 for one in others), 3.0)
+    assert world.newest.size == 15, "only the removal has helped"
