@@ -7,9 +7,10 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from itertools import pairwise
+from itertools import pairwise, product
 from pathlib import Path
 
+from rapid import Settings
 from scripts.releases import COMMITS
 from scripts.uv import BUILD, unpack
 from tests.real.network import oracle, worker
@@ -27,11 +28,13 @@ def run(main, versions, *, brief):
         if brief and version in REPEATED and REPEATED[version] in versions:
             continue
         old = unpack(COMMITS[version])
-        for durable in (UPGRADES[version].is_brief_form_durable,) if brief else (False, True):
-            folder = BUILD / f"rolling-{version}-{'with' if durable else 'without'}-state"
+        kinds = [UPGRADES[version], *[RoundTrip] * (not brief and version == list(COMMITS)[-1])]
+        states = (UPGRADES[version].is_brief_form_durable,) if brief else (False, True)
+        for kind, durable in product(kinds, states):
+            folder = BUILD / f"rolling-{version}-{kind.__name__}-{'with' if durable else 'without'}-state"
             shutil.rmtree(folder, ignore_errors=True)
             with Workers(folder) as workers:
-                outcome = UPGRADES[version](workers, old, main, durable).run(brief=brief)
+                outcome = kind(workers, old, main, durable).run(brief=brief)
             print(f"upgraded from {version} {'with' if durable else 'without'} state files: {outcome}")
 
 
@@ -141,6 +144,9 @@ class ExclusiveUpgrade(Upgrade):
                     self._wait(f"the takeover from member {victim}", self._works_from_now())
                     self._start(victim, version)
                     self._settle(f"the return of member {victim}")
+        return self._judge()
+
+    def _judge(self):
         entries = self._workers.log.entries()
         problems = [str(overlap) for overlap in oracle.find_overlaps(entries)]
         terms = [term for terms in oracle.find_terms(entries).values() for term in terms]
@@ -159,6 +165,30 @@ class ExclusiveUpgrade(Upgrade):
             return time.monotonic() > max(began, *views) + 1 and self._workers.at_work()
 
         return works
+
+
+class RoundTrip(ExclusiveUpgrade):
+    """The same through an upgrade and a roll-back, with enough members for the tree and the sentinels."""
+
+    AT_ONCE = 4
+
+    def run(self, *, brief):
+        members = Settings().full_mesh_limit + self.AT_ONCE
+        self._begin(members - 1)
+        self._start(members - 1, "new")  # with a state file, its node id will outlast its release
+        for version in ("new", "old"):
+            for first in range(0, members, self.AT_ONCE):
+                hosts = range(members)[::-1][first : first + self.AT_ONCE]
+                for host in hosts:
+                    self._end(host)
+                for host in hosts:
+                    self._start(host, version)
+                self._settle(f"the replacement of the members {list(hosts)} by {version} ones")
+            self._workers.kill(0)
+            self._wait("the takeover from member 0", self._works_from_now())
+            self._start(0, version)
+            self._settle("the return of member 0")
+        return f"{self._judge()}; {members} members, and back"
 
 
 class StatefulUpgrade(Upgrade):
