@@ -105,8 +105,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
     Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s. Running
-    handlers then get 2 s to finish, but a normal exit lets a call run until it is 10 s old. Nested contexts
-    share those 10 s. End a long poll yourself before the exit, or it delays the leave by that long.
+    handlers then get 2 s to finish, but a normal exit lets a call run until it is 10 s old. A member's exits
+    within 20 s, such as those of nested contexts, share one such wait. End a long poll yourself before the
+    exit, or it delays the leave by up to 10 s.
 
     One sender's messages may share a task, so a late cancellation of that task fails the message that is then
     running.

@@ -24,6 +24,7 @@ class Grace:
 
     def find_end(self, call_began: float, now: float) -> float:
         """Return until when an exit that begins ``now`` waits for a call."""
+        # after the shared wait, each outer context still gives its handlers 2 s, so the exits go on longer
         if now > self._began + 2 * CALL_GRACE:
             self._began = now
         return min(call_began, self._began) + CALL_GRACE
