@@ -105,9 +105,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
     Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s. Running
-    handlers then get 2 s to finish, but a normal exit lets a call run until it is 10 s old. A member's exits
-    within 20 s, such as those of nested contexts, share one such wait. End a long poll yourself before the
-    exit, or it delays the leave by up to 10 s.
+    handlers then get 2 s to finish, but a normal exit lets a call run until its timeout, or until it is 10 s
+    old. A member's exits within 20 s, such as those of nested contexts, share one such wait. End a long poll
+    yourself before the exit, or it delays the leave by up to 10 s.
 
     One sender's messages may share a task, so a late cancellation of that task fails the message that is then
     running.
@@ -212,11 +212,12 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             return
         try:
             await self._exchange.finish(EXIT_TIMEOUT)
+            timeouts = self._services.calls.list_timeouts(f"ask:{self._name}")
             self._served.close()  # first, so that no new handler starts while those that run may finish
             deadline = (now := self._loop.time()) + EXIT_TIMEOUT
             for call, began in self._calls.copy().items() if kind is None else ():
                 if not self._services.closed:
-                    end = self._services.shared(Grace).find_end(began, now)
+                    end = min(self._services.shared(Grace).find_end(began, now), now + timeouts.get(call, 0))
                     await asyncio.wait([call], timeout=max(0.0, end - self._loop.time()))
             while (running := [*self._inbox.tasks, *self._calls]) and self._loop.time() < deadline:
                 if (await asyncio.wait(running, timeout=deadline - self._loop.time()))[1]:

@@ -103,8 +103,30 @@ async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(net
     assert outcome == b"done" if work == takes else isinstance(outcome, rapid.OutcomeUnknown)
 
 
+@pytest.mark.parametrize("is_local", [False, True])
+@pytest.mark.parametrize(("seconds", "takes"), [(0.5, 2), (5, 4), (60, 9), (None, 9)])
 @virtual
-async def test_nested_contexts_share_one_wait_for_their_calls(network):
+async def test_an_exit_does_not_wait_longer_than_the_caller(network, seconds, takes, is_local):
+    (caller, stopping), running = await network.start(2), asyncio.Event()
+
+    async def hang(sender, payload):
+        running.set()
+        await asyncio.Event().wait()
+
+    async with rapid.messages(caller, "topic") as peers:
+        async with rapid.messages(stopping, "topic", hang) as own:
+            call = asyncio.create_task((own if is_local else peers).call(stopping.me, b"", seconds))
+            await running.wait()
+            await asyncio.sleep(1)
+            began = network.now
+        assert network.now - began == pytest.approx(takes, abs=0.1)
+        with pytest.raises(rapid.OutcomeUnknown):
+            await call
+
+
+@pytest.mark.parametrize(("seconds", "takes"), [(1, 2 + 2 + 2), (60, 10 + 2 + 2)])
+@virtual
+async def test_nested_contexts_share_one_wait_for_their_calls(network, seconds, takes):
     (caller, stopping), polled = await network.start(2), set()
 
     async def hang(sender, payload):
@@ -114,8 +136,8 @@ async def test_nested_contexts_share_one_wait_for_their_calls(network):
     async def poll(topic):
         async with rapid.messages(caller, topic) as peers:
             while True:
-                with suppress(rapid.CallError):
-                    await peers.call(stopping.me, topic.encode(), timeout=1)
+                with suppress(rapid.CallError, TimeoutError):
+                    await asyncio.wait_for(peers.call(stopping.me, topic.encode(), seconds), 1)
                 await asyncio.sleep(0.1)
 
     polls = [asyncio.create_task(poll(topic)) for topic in "abc"]
@@ -128,7 +150,7 @@ async def test_nested_contexts_share_one_wait_for_their_calls(network):
             polled.clear()
             await network.until(lambda: len(polled) == 3)
             began = network.now
-        assert network.now - began == pytest.approx(10 + 2 + 2, abs=1.2)
+        assert network.now - began == pytest.approx(takes, abs=1.2)
         await asyncio.sleep(30)
     for task in polls:
         task.cancel()
