@@ -156,6 +156,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._missed = missed
         self._queue_limit = queue_limit
         self._entered = self._open = self._has_stopped = False
+        self._has_raised = False
+        """Whether the body of the blocking context around this one has raised an exception."""
         self._is_usable = asyncio.Event()
         """Set when entering ends. Until then a handler could not use the name that ``as`` binds."""
         self._following: asyncio.Task[None] | None = None
@@ -215,7 +217,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             timeouts = self._services.calls.list_timeouts(f"ask:{self._name}")
             self._served.close()  # first, so that no new handler starts while those that run may finish
             deadline = (now := self._loop.time()) + EXIT_TIMEOUT
-            for call, began in self._calls.copy().items() if kind is None else ():
+            for call, began in self._calls.copy().items() if kind is None and not self._has_raised else ():
                 if not self._services.closed:
                     end = min(self._services.shared(Grace).find_end(began, now), now + timeouts.get(call, 0))
                     await asyncio.wait([call], timeout=max(0.0, end - self._loop.time()))

@@ -3,6 +3,7 @@
 import asyncio
 import queue
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
@@ -101,6 +102,32 @@ async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(net
         await stopping.leave()
         (outcome,) = await asyncio.gather(call, return_exceptions=True)
     assert outcome == b"done" if work == takes else isinstance(outcome, rapid.OutcomeUnknown)
+
+
+@pytest.mark.parametrize("error", [None, LookupError, KeyboardInterrupt, SystemExit])
+def test_only_a_normal_exit_on_a_thread_waits_for_calls(monkeypatch, error):
+    monkeypatch.setattr("rapid._features.messaging.block.EXIT_TIMEOUT", 0.05)
+    running, ended = threading.Event(), threading.Event()
+
+    def handle(sender, payload):
+        running.set()
+        ended.wait(9 if error else 0.5)
+        return payload
+
+    with (
+        blocking.Cluster("127.0.0.1:0") as caller,
+        blocking.Cluster("127.0.0.1:0", seeds=[caller.endpoint]) as stopping,
+        blocking.messages(caller, "topic") as peers,
+        ThreadPoolExecutor() as pool,
+    ):
+        caller.wait_for(2, timeout=30)
+        with suppress(error or ()), blocking.messages(stopping, "topic", handle):
+            call = pool.submit(peers.call, stopping.endpoint, b"done")
+            assert running.wait(30)
+            if error:
+                raise error
+        ended.set()
+        assert isinstance(call.exception(), rapid.OutcomeUnknown) if error else call.result() == b"done"
 
 
 @pytest.mark.parametrize("is_local", [False, True])
