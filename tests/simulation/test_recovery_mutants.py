@@ -71,6 +71,7 @@ def a_restart_keeps_the_token(plant):
 
 def only_voters_are_keepers(plant):
     plant.setattr(OwnLease, "_order_keepers", lambda self, mine: list(mine.voters))
+    plant.setattr(OwnLease, "list_relays", lambda *_: [])
 
 
 def a_suspension_goes_unnoticed(plant):

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import pytest
 
 import rapid
+from rapid.protocol.lease.keeper import LeaseKeeper
 from rapid.testing import VirtualNetwork
 from tests.support.markers import SLOW
 from tests.virtual.connections.replicas import Replicas, count_connections
@@ -116,10 +118,15 @@ def test_members_that_await_their_witness_do_not_ask_one_keeper_after_another():
         replicas = Replicas(network, 30)
         replicas.launch(replicas.addresses, has_witness=True, works=True)
         await asyncio.sleep(4)
-        with count_connections() as connections:
+        with (
+            count_connections() as connections,
+            patch.object(LeaseKeeper, "request", autospec=True, side_effect=LeaseKeeper.request) as asked,
+        ):
             await asyncio.sleep(9)
         assert not replicas.owners
+        assert len({call.args[0] for call in asked.call_args_list}) == 1, "only one keeper is asked"
         await network.until(lambda: replicas.owners, 8)
         return connections.call_count
 
-    assert VirtualNetwork().run(main) <= 2 * 30, "the first keeper and its members connect to each other"
+    # the keeper and its members connect to each other, and six sentinels probe seven voters
+    assert VirtualNetwork().run(main) <= 2 * 30 + 6 * 7

@@ -62,7 +62,7 @@ def test_the_default_lease_outlasts_the_loss_of_a_zone_without_the_keeper(size):
 
 
 def measure_spare_in_an_update_after_the_loss_of_a_region():
-    fleet = Fleet(10, 61, REGIONS)
+    fleet = Fleet(14, 61, REGIONS)
     fleet.world.crash(
         next(one for one in fleet.places if not {fleet.root, fleet.keeper} & {*one}), silent=True
     )
