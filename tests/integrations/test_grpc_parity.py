@@ -174,7 +174,8 @@ async def test_answers_errors_deadlines_and_cancellations(client, wait):
         assert (await written.read()).text == "written"
         assert await written.read() is grpc.aio.EOF
         await expect_failure(client.call_each("refuse", wait_for_ready=wait), Code.NOT_FOUND)
-        late = client.call_each("hang", wait_for_ready=wait, timeout=0.05)
+        # gRPC itself reports INTERNAL if the deadline passes while it writes the requests
+        late = client.call_each("hang", wait_for_ready=wait, timeout=0.3)
         await expect_failure(late, Code.DEADLINE_EXCEEDED)
         await cancel_in_each_way(client, lambda: client.hang(wait_for_ready=wait))
 
