@@ -23,7 +23,7 @@ from benchmarks.exclusive.workers import MEMBER, Workers
 from benchmarks.output import Result, record
 from rapid._base.system.unix import signal
 from rapid._member.parsing import duration
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._tools.agent.fleet import Fleet
 from rapid._tools.bench.network import NamespaceHost, Network, inbound, obstacle, outbound
 from rapid._tools.bench.peers import BUILT, build, named

@@ -9,10 +9,10 @@ from importlib import import_module
 
 _MODULES = (
     "rapid._member.runtime.member_run",
-    "rapid._member.runtime.loop_thread",
-    "rapid._member.runtime.directory",
-    "rapid._member.runtime.directory_proofs",
-    "rapid._member.transport.credentials",
+    "rapid._member.process.loop_thread",
+    "rapid._member.seeding.directory",
+    "rapid._member.seeding.directory_proofs",
+    "rapid._member.transport.tls.credentials",
     "rapid._features.work.loop_block",
     "rapid.discovery",
     "rapid.blocking",
@@ -36,6 +36,6 @@ def preload() -> None:
     for module in _MODULES:
         import_module(module)
     if sys.platform == "linux":
-        import_module("rapid._member.runtime.gil.loop")
+        import_module("rapid._member.process.gil.loop")
         with suppress(ImportError, OSError, AttributeError):  # each member warns of it
-            import_module("rapid._member.runtime.gil.system_calls")
+            import_module("rapid._member.process.gil.system_calls")

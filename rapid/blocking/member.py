@@ -18,7 +18,7 @@ from rapid._base.concurrency.no_loop import require_no_loop
 from rapid._base.concurrency.originals import monotonic
 from rapid._base.concurrency.threads import start_application_thread
 from rapid._base.concurrency.waiting import Event, released
-from rapid._member.runtime import sigterm
+from rapid._member.process import sigterm
 from rapid._member.runtime.feed import Reader, ViewFilter
 from rapid._member.runtime.options import AnyFailureDetector
 from rapid._member.runtime.services.lease import Lease
@@ -36,8 +36,8 @@ from rapid.views.view import Change, View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
     from rapid._member.runtime.health_checks import HealthCheck
-    from rapid._member.runtime.seeds import SeedProvider
     from rapid._member.runtime.sickness import CheckFunction, SelfCheck
+    from rapid._member.seeding.seeds import SeedProvider
     from rapid._member.ticks.status import ScheduleStatus
     from rapid._member.transport.tls import TLS
     from rapid.views.lock_status import LockStatus

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from rapid._base.concurrency.originals import RLock
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 
 GAP = b""
 """The marker in a queue at the position where messages were lost."""

@@ -11,8 +11,8 @@ import rapid
 from rapid._base.arguments import require_whole
 from rapid._base.log import log
 from rapid._features.messaging.block import require_name
-from rapid._member.runtime.services.clock import clock
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.clock import clock
+from rapid._member.process.environment import environment
 from rapid.durations import Duration, require_seconds
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.channel_queues import GAP, Queues

@@ -27,8 +27,8 @@ from rapid._base.concurrency.waiting import wait_for_result
 from rapid._base.log import flushed, log
 from rapid._base.log_thread import FLUSH_TIMEOUT
 from rapid._features.messaging.block import Handler
-from rapid._member.runtime.services.clock import clock
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.clock import clock
+from rapid._member.process.environment import environment
 from rapid._member.runtime.services.process import is_forked
 from rapid.blocking.member import unwrap
 from rapid.errors import SettingsError

@@ -10,7 +10,7 @@ from copy import deepcopy
 from functools import partial
 from typing import Any
 
-from rapid._member.runtime.services.environment import Environment, current, environment
+from rapid._member.process.environment import Environment, current, environment
 from rapid.testing.engine.connections import Pipe
 from rapid.testing.engine.wires import VirtualHost
 

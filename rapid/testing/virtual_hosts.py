@@ -15,7 +15,7 @@ from random import Random
 from typing import Any, NoReturn, TypeVar
 
 from rapid._base.arguments import require_callable
-from rapid._member.runtime.services.environment import current, environment
+from rapid._member.process.environment import current, environment
 from rapid.cluster import Cluster
 from rapid.durations import Duration
 from rapid.errors import SettingsError, StateError

@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, TypeVar
 
 from rapid._base.arguments import require_bool, require_callable, require_whole
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError, StateError

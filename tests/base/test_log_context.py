@@ -9,7 +9,7 @@ import structlog
 
 import rapid
 from rapid._base.log import LOGGER, Log
-from rapid._member.runtime import foreign_logs
+from rapid._member.process import foreign_logs
 from rapid.testing import Network
 
 USER = ContextVar("user", default=None)

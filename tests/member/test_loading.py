@@ -43,7 +43,7 @@ UNUSED = (
     "rapid._features.work.shards",
     "rapid.discovery",
     "rapid._member.transport.tls",
-    "rapid._member.transport.credentials",
+    "rapid._member.transport.tls.credentials",
     "rapid._member.runtime.health_checks",
     "rapid.overlay.expander",
     "json",

@@ -16,9 +16,9 @@ import pytest
 import rapid
 import rapid.discovery
 from rapid import cli
-from rapid._member.runtime.directory import Claim, Registration
-from rapid._member.runtime.directory_proofs import DirectoryProofs
 from rapid._member.runtime.state_file import StateFile
+from rapid._member.seeding.directory import Claim, Registration
+from rapid._member.seeding.directory_proofs import DirectoryProofs
 from rapid._member.ticks.record import Progress
 from rapid._tools.bench.store import Store
 from rapid.declarative import Placed, Placement, placed_shards
@@ -121,7 +121,7 @@ def test_each_field_of_a_schedule_record_is_read(release):
 async def test_the_files_of_a_directory_tell_who_is_a_seed_and_who_has_ended(release, tmp_path, monkeypatch):
     import fcntl
 
-    monkeypatch.setattr("rapid._member.runtime.directory.find_machine", lambda: MACHINE)
+    monkeypatch.setattr("rapid._member.seeding.directory.find_machine", lambda: MACHINE)
     path = shutil.copytree(RECORDED / release / "directory", tmp_path / "seeds")
     members = STORED[release]["directory"]
     with ExitStack() as stack:
@@ -146,7 +146,7 @@ async def test_the_files_of_a_directory_tell_who_is_a_seed_and_who_has_ended(rel
 def test_a_claim_and_the_mark_of_lasting_work_are_read(release, tmp_path, monkeypatch):
     import fcntl
 
-    monkeypatch.setattr("rapid._member.runtime.directory.find_machine", lambda: MACHINE)
+    monkeypatch.setattr("rapid._member.seeding.directory.find_machine", lambda: MACHINE)
     path = shutil.copytree(RECORDED / release / "evidence", tmp_path / "seeds")
     stored = STORED[release]["evidence"]
     with next(path.glob("*.claim")).open() as file, closing(Claim(path, "orders")) as claim:

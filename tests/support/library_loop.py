@@ -6,7 +6,7 @@ import asyncio
 import functools
 from collections.abc import Callable, Coroutine
 
-from rapid._member.runtime.loop_thread import loop_thread
+from rapid._member.process.loop_thread import loop_thread
 
 
 def on_library_loop(test: Callable[..., Coroutine[None, None, None]]) -> Callable[..., None]:

@@ -14,7 +14,7 @@ from rapid._features.locking.claims import HeldLock
 from rapid._features.locking.service import Service
 from rapid._features.work.steps import Task, intercept_steps
 from rapid._features.work.wakeup import Wakeup
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.loop_watch import LoopWatch
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_finite_seconds

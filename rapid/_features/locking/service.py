@@ -19,9 +19,9 @@ from rapid._features.locking.grantor import Grantor, Views
 from rapid._features.locking.offer import LockOffer
 from rapid._features.work.singleton import singleton
 from rapid._features.work.task_reporter import TaskReporter
+from rapid._member.process.clock import clock
+from rapid._member.process.environment import current
 from rapid._member.runtime.services import services_of
-from rapid._member.runtime.services.clock import clock
-from rapid._member.runtime.services.environment import current
 from rapid._member.runtime.services.relay import serve_relay
 from rapid._member.runtime.services.survey import LOCKS_PREFIX, LockBlock, serve_lock_survey
 from rapid.durations import Duration, to_seconds

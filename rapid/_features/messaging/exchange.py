@@ -26,8 +26,8 @@ from rapid._features.messaging.batch import ALARMS, EARLY, LAST, LISTENS, MOVED,
 from rapid._features.messaging.ledger import LEDGER_SERVICE, Account
 from rapid._features.messaging.peer import Peer, is_sender, order_greetings
 from rapid._features.work.wakeup import Wakeup
-from rapid._member.runtime.services.clock import clock
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.clock import clock
+from rapid._member.process.environment import environment
 from rapid.errors import CallError, NotExecuted, ServiceAbsent, WireError
 from rapid.overlay.member import Endpoint, Member
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from rapid._base.concurrency.originals import Lock
 from rapid._features.messaging.backlog import Backlog
 from rapid._features.messaging.batch import ALARMS, FINAL, Batch
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 from rapid.errors import CallError, StateError
 from rapid.overlay.member import Endpoint
 

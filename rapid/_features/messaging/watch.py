@@ -20,7 +20,7 @@ from heapq import nlargest
 from typing import TYPE_CHECKING
 
 from rapid._features.messaging.peer import NEIGHBOURS, Peer, is_sender
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 
 if TYPE_CHECKING:
     from rapid._features.messaging.exchange import Exchange

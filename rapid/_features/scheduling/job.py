@@ -16,7 +16,7 @@ from rapid._base.concurrency.tasks import is_being_closed
 from rapid._base.log import log
 from rapid._features.work.guard import create_guarded_task
 from rapid._features.work.on_thread import OnThread
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.lease import current
 from rapid._member.ticks.rules import to_datetime
 from rapid.errors import LeaseLost, SettingsError

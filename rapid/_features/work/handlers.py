@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Generic
 from rapid._base.isolation import isolate
 from rapid._features.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request, call_service, check_bytes
 from rapid._features.work.origin import Origin
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
 from rapid.views.hashing import Key
 

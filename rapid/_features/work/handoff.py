@@ -8,7 +8,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Generic
 
 from rapid._features.work.calls import check_bytes
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
 from rapid.views.hashing import Key
 

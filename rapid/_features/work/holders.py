@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, cast
 
 from rapid._features.work.steps import start_task
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.kept_items import ask_kept_items
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Generic
 
 from rapid._base.arguments import require_bool, require_callable, require_flag, require_number, require_whole
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 from rapid._member.runtime.services.lease_rules import at_least
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError

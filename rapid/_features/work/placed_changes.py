@@ -12,7 +12,7 @@ from rapid._base.concurrency.calling import attempt_apart
 from rapid._features.work.assignment import Table
 from rapid._features.work.job import Job, retry_pause
 from rapid._features.work.steps import start_task
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
 from rapid.views.hashing import Key

@@ -40,7 +40,7 @@ from rapid._features.work.state import END_BEFORE, BlockState
 from rapid._features.work.steps import intercept_steps, start_task
 from rapid._features.work.term import Term
 from rapid._features.work.transfer import Reply, Transfers
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.kept_items import Kept
 from rapid._member.runtime.services.lease_rules import GOES_ON, Loss, Offer
 from rapid.errors import MetadataError

@@ -25,7 +25,7 @@ from rapid._features.work.guard import Guard
 from rapid._features.work.job import ABANDON_AFTER, MAX_RETRY_FACTOR, retry_pause
 from rapid._features.work.origin import Origin, find_origin
 from rapid._features.work.steps import Result, Task, start_task
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.lease import Lease, current
 from rapid.errors import LeaseLost, StateError
 from rapid.views.hashing import Key

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 
 
 class Wakeup:

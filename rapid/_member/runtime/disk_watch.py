@@ -17,7 +17,7 @@ from rapid._base.log import log
 from rapid._member.runtime import causes
 
 if TYPE_CHECKING:
-    from rapid._member.runtime.gil.selector import GilSelector
+    from rapid._member.process.gil.selector import GilSelector
     from rapid.settings import Settings
 
 NOTABLE, KEPT = 0.05, 512

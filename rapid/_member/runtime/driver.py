@@ -24,16 +24,16 @@ from typing import TYPE_CHECKING
 
 from rapid._base.concurrency.futures import submit, uncancellable_future
 from rapid._base.log import log
-from rapid._member.runtime.advertise import AUTO, detect_address
+from rapid._member.process.clock import clock
+from rapid._member.process.environment import Environment, environment
 from rapid._member.runtime.inbox import Inbox, Received
 from rapid._member.runtime.options import Options
-from rapid._member.runtime.own_host import Listener
 from rapid._member.runtime.own_ports import bind_port
-from rapid._member.runtime.seeds import Directory, Discovery, Reuse, choose_reuse_time, lookup_timeout
-from rapid._member.runtime.services.clock import clock
-from rapid._member.runtime.services.environment import Environment, environment
 from rapid._member.runtime.stall_watch import StallWatch
-from rapid._member.runtime.witness import WitnessedDiscovery, Witnessing
+from rapid._member.seeding.advertise import AUTO, detect_address
+from rapid._member.seeding.own_host import Listener
+from rapid._member.seeding.seeds import Directory, Discovery, Reuse, choose_reuse_time, lookup_timeout
+from rapid._member.seeding.witness import WitnessedDiscovery, Witnessing
 from rapid._member.transport.outbound_stream import is_exhaustion
 from rapid._member.transport.transport import Transport
 from rapid.errors import StateError, StateFileError
@@ -63,10 +63,10 @@ from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.protocol.recovery.witness import Details
 
 if TYPE_CHECKING:
-    from rapid._member.runtime.directory import Registration
-    from rapid._member.runtime.directory_proofs import DirectoryProofs
     from rapid._member.runtime.health_checks import HealthChecks
     from rapid._member.runtime.state_file import StateFile
+    from rapid._member.seeding.directory import Registration
+    from rapid._member.seeding.directory_proofs import DirectoryProofs
 
 TIMER_RESOLUTION = 0.0002
 """Seconds by which a deadline must move to set the timer again. It is converted between two clocks, so the
@@ -107,7 +107,7 @@ class Driver:
         if isinstance(seeds, Directory):
             self._registration = seeds.open(options.cluster_name)
             if not seeds.only_sends:
-                from rapid._member.runtime.directory_proofs import DirectoryProofs
+                from rapid._member.seeding.directory_proofs import DirectoryProofs
 
                 self._proofs = DirectoryProofs(self._registration, seeds.path, options.cluster_name)
             seeds = self._registration

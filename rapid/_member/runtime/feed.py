@@ -25,10 +25,10 @@ from typing import Any, Self, TypeVar
 from rapid._base.concurrency.futures import resolve, uncancellable_future
 from rapid._base.concurrency.originals import RLock
 from rapid._base.log import log
+from rapid._member.process.environment import environment
 from rapid._member.runtime.causes import explain_error
 from rapid._member.runtime.conditions import Conditions
 from rapid._member.runtime.journal import Journal
-from rapid._member.runtime.services.environment import environment
 from rapid.errors import StateError
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import (

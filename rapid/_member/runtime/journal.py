@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid.detection.alert import Alert, Status
 from rapid.detection.alert_rules import split_by_observer
 from rapid.overlay.bounded import BoundedDict

@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self
 from rapid._base.concurrency.tasks import limit_running_time, shield_from_anyio, wait_despite_cancellation
 from rapid._base.log import flushed, log
 from rapid._base.log_thread import FLUSH_TIMEOUT
-from rapid._member.runtime import sigterm
+from rapid._member.process import sigterm
+from rapid._member.process.environment import environment
+from rapid._member.process.loading import loaded
 from rapid._member.runtime.causes import explain_error, explain_small_view
 from rapid._member.runtime.feed import Feed
 from rapid._member.runtime.leave_budget import NOT_LEFT, Budget, report_failed_leave, shortest_leave
-from rapid._member.runtime.loading import loaded
 from rapid._member.runtime.member_services import MemberServices
 from rapid._member.runtime.options import Options
-from rapid._member.runtime.seeds import lookup_timeout
-from rapid._member.runtime.services.environment import environment
+from rapid._member.seeding.seeds import lookup_timeout
 from rapid.errors import (
     BindError,
     JoinError,

@@ -9,7 +9,7 @@ from dataclasses import asdict
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
 
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.survey import find_grantor, lock_blocks
 from rapid._member.transport.status_service import ANSWER_LIMIT
 from rapid.overlay.member import Endpoint, Member, is_durable

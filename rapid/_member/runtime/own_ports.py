@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
-from rapid._member.runtime import reloaders
+from rapid._member.process import reloaders
 from rapid._member.transport.free_port import IN_USE
 from rapid.errors import BindError
 

@@ -8,8 +8,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from concurrent.futures import Future
 
+    from rapid._member.process.environment import Environment
     from rapid._member.runtime.services.calls import Calls
-    from rapid._member.runtime.services.environment import Environment
     from rapid.overlay.configuration import Configuration
     from rapid.overlay.member import NodeId
     from rapid.protocol.node import Node

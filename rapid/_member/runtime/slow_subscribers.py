@@ -6,8 +6,8 @@ from dataclasses import replace
 from logging import WARNING
 
 from rapid._base.log import log
+from rapid._member.process.clock import clock
 from rapid._member.runtime.feed import Feed, Reader
-from rapid._member.runtime.services.clock import clock
 from rapid.views.view import Change, View, ViewChange, ViewGap
 
 SLOW_CALL = 30.0

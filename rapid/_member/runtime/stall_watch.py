@@ -18,7 +18,7 @@ from rapid._member.runtime import causes
 from rapid._member.runtime.disk_watch import DiskWatch
 
 if TYPE_CHECKING:
-    from rapid._member.runtime.gil.selector import GilSelector
+    from rapid._member.process.gil.selector import GilSelector
     from rapid._member.runtime.options import Options
     from rapid._member.runtime.services.lease_client import LeaseClient
 

@@ -20,12 +20,13 @@ from math import ceil, inf
 from typing import TYPE_CHECKING
 
 from rapid._base.log import log
-from rapid._member.runtime import causes, reloaders
+from rapid._member.process import reloaders
+from rapid._member.process.clock import clock
+from rapid._member.runtime import causes
 from rapid._member.runtime.journal import REMOVALS
-from rapid._member.runtime.services.clock import clock
 from rapid._member.runtime.services.survey import find_grantor, lock_blocks
 from rapid._member.runtime.stall_watch import PAUSE
-from rapid._member.runtime.witness import find_risk
+from rapid._member.seeding.witness import find_risk
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import is_durable
 from rapid.protocol.outputs import (

@@ -10,7 +10,7 @@ from logging import INFO
 from typing import TYPE_CHECKING
 
 from rapid._base.log import log
-from rapid._member.runtime.services.clock import wall_clock_ns
+from rapid._member.process.clock import wall_clock_ns
 from rapid._member.ticks.peers import CLOCK_TOLERANCE, Entered, ask
 from rapid._member.ticks.record import PREFIX, VERSION, Progress, find_era
 from rapid._member.ticks.rules import read_rule, to_datetime

@@ -12,7 +12,7 @@ from statistics import median_low
 from typing import TYPE_CHECKING, NamedTuple
 
 from rapid._base.log import log
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.survey import AT_ONCE
 from rapid._member.ticks.rules import SECOND
 from rapid.errors import CallError

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import islice, takewhile
 from typing import Protocol
 
-from rapid._member.runtime.services.clock import wall_clock_ns
+from rapid._member.process.clock import wall_clock_ns
 from rapid._member.ticks.cron_syntax import read_cron
 from rapid._member.ticks.zones import describe_zone, localize, regularize
 from rapid._member.ticks.zones import load_zone as load_zone

@@ -15,7 +15,7 @@ import uvicorn
 from starlette.types import ASGIApp
 
 from rapid._base.system.processes import read_descriptor_limits
-from rapid._member.runtime.seeds import is_wildcard
+from rapid._member.seeding.seeds import is_wildcard
 from rapid._member.transport.free_port import explain_failure
 from rapid._tools.agent.connections import IDLE, Limited
 from rapid.errors import BindError

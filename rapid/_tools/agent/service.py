@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 
-from rapid._member.runtime.seeds import is_wildcard
+from rapid._member.seeding.seeds import is_wildcard
 from rapid._tools.agent.agent_config import AgentConfig
 from rapid._tools.agent.control import MemberControl
 from rapid._tools.agent.events import Events

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from rapid._member.parsing import normalize_address
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._tools.agent.reports import Report, as_alert, as_report
 from rapid._tools.agent.work_survey import Workers
 from rapid.detection.alert import Alert, Status

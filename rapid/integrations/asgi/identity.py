@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 import rapid
+from rapid._member.process.environment import environment
 from rapid._member.runtime.services import services_of
-from rapid._member.runtime.services.environment import environment
 from rapid.errors import SettingsError
 
 _ATTEMPTS, _LONGEST_PAUSE = 4, 0.3

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from types import ModuleType
 from typing import Any
 
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 from rapid.testing.engine.escapes import refuse
 
 _UNTOUCHED = (sys.stdlib_module_names - {"time"}) | {"_pytest", "pytest_timeout", "rapid"}

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 from functools import cache
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 from rapid.errors import StateError
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from typing import Any
 
 from rapid._base.grpc_import import grpc
 from rapid._base.log import log
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 from rapid.testing.engine.escapes import refuse, replaced
 
 # Patch the classes, because programs import functions such as insecure_channel() by name.

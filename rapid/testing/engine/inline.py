@@ -10,7 +10,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 from rapid.testing.engine.escapes import replaced
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, NoReturn
 
-from rapid._member.runtime.services.environment import current
+from rapid._member.process.environment import current
 from rapid.testing.engine.escapes import refuse
 from rapid.testing.engine.inline import call_inline
 from rapid.testing.engine.scheduler import Handle, ScheduledProcess, Scheduler, is_unhandled

@@ -9,7 +9,7 @@ from contextvars import Context
 from random import Random
 from typing import Any
 
-from rapid._member.runtime import process_exit
+from rapid._member.process import process_exit
 from rapid.testing.engine.loop import Loop
 from rapid.testing.engine.scheduler import Handle, ScheduledProcess, Scheduler
 from rapid.views.status import MemberState, MemberStatus

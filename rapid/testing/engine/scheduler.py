@@ -13,7 +13,7 @@ from contextvars import Context
 from heapq import heapify, heappop, heappush
 from typing import Any, Protocol
 
-from rapid._member.runtime.services.environment import Environment
+from rapid._member.process.environment import Environment
 
 LATENESS = 1e-6
 """Seconds that a timer fires after its time, so that rounding never shows a clock before the deadline."""

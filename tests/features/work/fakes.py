@@ -20,11 +20,11 @@ from rapid import (
     ViewChange,
     ViewGap,
 )
+from rapid._member.process.clock import clock
+from rapid._member.process.environment import MACHINE
 from rapid._member.runtime.feed import Feed
 from rapid._member.runtime.member_services import MemberServices
 from rapid._member.runtime.options import Options
-from rapid._member.runtime.services.clock import clock
-from rapid._member.runtime.services.environment import MACHINE
 from rapid._member.runtime.services.lease_client import LeaseClient
 from rapid.overlay.member import ClusterId
 from rapid.protocol.outputs import Installed, LeaseRenewed

@@ -85,7 +85,7 @@ async def test_the_function_ends_in_time_though_a_member_does_not_learn_of_its_n
         stage.tell(change(2, WINNER))
         await until(lambda: stage.driver.released == (CLUSTER, 2))
         assert not job.running
-        assert rapid._member.runtime.services.clock.clock() < ends
+        assert rapid._member.process.clock.clock() < ends
 
 
 async def test_the_function_ends_before_the_lease_and_begins_again_with_the_next(job: Job) -> None:
@@ -96,7 +96,7 @@ async def test_the_function_ends_before_the_lease_and_begins_again_with_the_next
         await until(lambda: job.running)
         ends = stage.lease.until
         await until(lambda: not job.running)
-        assert rapid._member.runtime.services.clock.clock() < ends
+        assert rapid._member.process.clock.clock() < ends
         assert single.token is None
         stage.renew(1, 0.4)
         await until(lambda: job.running)

@@ -11,7 +11,7 @@ import pytest
 
 from rapid import Lease, LeaseLost, SettingsError
 from rapid._features.work.on_thread import OnThread, Stop, requires_arguments
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.lease import current
 
 WHAT = "a function"

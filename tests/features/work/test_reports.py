@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid._features.work.job import retry_pause
-from rapid._member.runtime.services.environment import MACHINE
+from rapid._member.process.environment import MACHINE
 from rapid.testing import virtual
 from tests.support.processes import run_python
 from tests.support.waiting import until
@@ -114,7 +114,7 @@ async def test_a_child_task_takes_no_step_after_the_lease(style):
 
     async def child():
         steps.append("one")
-        time.sleep(stage.lease.until - rapid._member.runtime.services.clock.clock() + 0.01)  # noqa: ASYNC251 - as if stopped
+        time.sleep(stage.lease.until - rapid._member.process.clock.clock() + 0.01)  # noqa: ASYNC251 - as if stopped
         try:
             await asyncio.sleep(0)
             steps.append("two")

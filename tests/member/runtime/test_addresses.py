@@ -12,7 +12,7 @@ import pytest
 
 import rapid
 from rapid import Cluster, Endpoint, Settings, discovery
-from rapid._member.runtime.seeds import FAILED
+from rapid._member.seeding.seeds import FAILED
 from rapid.testing import virtual
 from tests.member.transport.authority import CertificateAuthority
 from tests.member.transport.names import Names, is_here, loopbacks

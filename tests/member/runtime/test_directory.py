@@ -11,8 +11,8 @@ import pytest
 import rapid
 from rapid import discovery
 from rapid._base.log import flush
-from rapid._member.runtime import directory
-from rapid._member.runtime.directory import Registration
+from rapid._member.seeding import directory
+from rapid._member.seeding.directory import Registration
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.testing import virtual
 from tests.support.waiting import until

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from rapid import Endpoint, Member, NodeId
 from rapid._base.system.files import LockedFile
-from rapid._member.runtime import directory
+from rapid._member.seeding import directory
 
 ME = Member(Endpoint("127.0.0.1", 7400), NodeId(bytes(range(16))))
 FILES = {

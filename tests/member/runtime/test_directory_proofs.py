@@ -11,8 +11,8 @@ import pytest
 
 import rapid
 from rapid import blocking
-from rapid._member.runtime import directory, presence
-from rapid._member.runtime.directory_proofs import DirectoryProofs
+from rapid._member.seeding import directory, presence
+from rapid._member.seeding.directory_proofs import DirectoryProofs
 from rapid.testing import VirtualNetwork
 
 pytestmark = pytest.mark.linux

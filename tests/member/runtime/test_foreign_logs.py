@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from rapid._base.log import log
-from rapid._member.runtime.foreign_logs import LOGGERS, relayed
+from rapid._member.process.foreign_logs import LOGGERS, relayed
 from tests.support.processes import run_python
 
 BLOCKED = """
@@ -30,7 +30,7 @@ logger = logging.getLogger("grpc")
 logger.setLevel(logging.DEBUG)
 
 from rapid import Settings, blocking
-from rapid._member.runtime.loop_thread import loop_thread
+from rapid._member.process.loop_thread import loop_thread
 
 S = Settings.local()
 with blocking.Cluster("127.0.0.1:0", settings=S) as a:
@@ -123,7 +123,7 @@ def test_filters_of_the_applications_are_asked_once(monkeypatch: pytest.MonkeyPa
 def test_the_last_resort_is_not_asked_for_what_asyncio_logs_there() -> None:
     program = (
         "import logging, threading\n"
-        "from rapid._member.runtime.foreign_logs import relayed\n"
+        "from rapid._member.process.foreign_logs import relayed\n"
         "def work():\n"
         "    with relayed():\n"
         "        logging.getLogger('asyncio').error('an event')\n"

@@ -21,8 +21,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 import rapid
 from rapid import discovery
-from rapid._member.runtime.kubernetes import api
-from rapid._member.runtime.witness import find_platform, find_risk
+from rapid._member.seeding.kubernetes import api
+from rapid._member.seeding.witness import find_platform, find_risk
 from rapid._tools.agent.sources import configured
 
 EXITED = {"terminated": {"exitCode": 1}}

@@ -12,7 +12,7 @@ import pytest
 
 import rapid
 from rapid import Cluster, Settings, blocking
-from rapid._member.runtime import process_exit
+from rapid._member.process import process_exit
 from rapid._member.runtime.member_run import MemberRun
 from tests.support.internals import feed_of, run_of
 from tests.support.waiting import until, wait_until
@@ -23,7 +23,7 @@ LOCAL = Settings.local()
 
 VALUES = ("rapid.protocol.messages", "rapid.protocol.outputs")
 """The codec remembers some of them, up to a limit."""
-LOOP = "rapid._member.runtime.gil."
+LOOP = "rapid._member.process.gil."
 """The loop belongs to all members. Its two wake-up sockets change their class at the first starvation."""
 
 

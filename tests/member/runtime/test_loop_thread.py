@@ -12,8 +12,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid import BindError, Cluster, Settings, StateError
-from rapid._member.runtime import loop_thread as module
-from rapid._member.runtime.loop_thread import EXIT_CONTAINED, THREAD_LOST
+from rapid._member.process import loop_thread as module
+from rapid._member.process.loop_thread import EXIT_CONTAINED, THREAD_LOST
 from rapid.testing import virtual
 from tests.support.internals import loop_of
 from tests.support.processes import run_python
@@ -156,7 +156,7 @@ def test_a_child_that_ends_does_not_end_the_loop_of_its_parent() -> None:
     program = (
         "import os, sys\n"
         "from rapid import Settings, blocking\n"
-        "from rapid._member.runtime.loop_thread import loop_thread\n"
+        "from rapid._member.process.loop_thread import loop_thread\n"
         "S = Settings.local()\n"
         "with blocking.Cluster('127.0.0.1:0', settings=S): pass\n"
         "loop_thread()._thread.join()\n"

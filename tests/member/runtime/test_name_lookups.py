@@ -9,8 +9,8 @@ import pytest
 
 import rapid
 from rapid import Endpoint, discovery
-from rapid._member.runtime import seeds as seeds_module
-from rapid._member.runtime.listed_names import ListedNames
+from rapid._member.seeding import seeds as seeds_module
+from rapid._member.seeding.listed_names import ListedNames
 from rapid._member.transport import resolver
 from rapid.testing import virtual
 from tests.member.transport.authority import CertificateAuthority

@@ -10,7 +10,7 @@ import pytest
 
 import rapid
 from rapid import Change, Cluster, Evicted, OtherClusterFound, Settings, ViewGap
-from rapid._member.runtime.seeds import FAILED
+from rapid._member.seeding.seeds import FAILED
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.testing import VirtualNetwork, virtual
 from tests.support.joining import fail_to_join

@@ -10,8 +10,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid import Endpoint, discovery
-from rapid._member.runtime.own_host import Listener
-from rapid._member.runtime.seeds import LOOPBACK_ONLY, Discovery
+from rapid._member.seeding.own_host import Listener
+from rapid._member.seeding.seeds import LOOPBACK_ONLY, Discovery
 from tests.member.transport.names import loopbacks
 from tests.real.platforms.isolation import unshare
 from tests.support.processes import run_command
@@ -110,5 +110,5 @@ def test_only_the_addresses_of_this_host_are_local_although_any_can_be_bound(non
         pytest.skip("needs unshare, ip, IPv6 and user namespaces")
     own = ["10.9.0.3", "10.9.0.4", "fd00::3", "fd00::4", "::ffff:10.9.0.4", "127.0.1.1", "::1"]
     others = ["10.9.0.1", "fd00::1", "::ffff:10.9.0.1", THERE, "2001:db8::1"]
-    program = f"from rapid._member.runtime.own_host import is_local; print(*filter(is_local, {own + others}))"
+    program = f"from rapid._member.seeding.own_host import is_local; print(*filter(is_local, {own + others}))"
     assert run_command(*in_namespace, sys.executable, "-c", program).stdout.split() == own

@@ -22,7 +22,7 @@ from dns.asyncresolver import Resolver
 
 import rapid
 from rapid import Endpoint, discovery
-from rapid._member.runtime.seeds import FAILED, PROVIDER, Discovery
+from rapid._member.seeding.seeds import FAILED, PROVIDER, Discovery
 from rapid._member.transport.daemon_thread import on_daemon_thread
 from tests.member.transport.names import Names
 

@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid import Endpoint, discovery
-from rapid._member.runtime.seeds import FAILED, PROVIDER, Discovery
+from rapid._member.seeding.seeds import FAILED, PROVIDER, Discovery
 from rapid.discovery import SeedProvider
 from tests.member.transport.names import Names, loopbacks
 from tests.support.waiting import until

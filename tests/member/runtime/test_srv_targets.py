@@ -7,8 +7,8 @@ import pytest
 from dns.nameserver import Do53Nameserver
 
 from rapid import discovery
-from rapid._member.runtime import srv_records
-from rapid._member.runtime.listed_names import ListedNames
+from rapid._member.seeding import srv_records
+from rapid._member.seeding.listed_names import ListedNames
 from rapid._member.transport import resolver
 from tests.member.transport.name_server import SERVICE, name_server
 

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from rapid import discovery
-from rapid._member.runtime.kubernetes import api as client
+from rapid._member.seeding.kubernetes import api as client
 from rapid._tools.bench.namespaces import Namespace
 
 from .kubernetes.control_plane import NODE_ADDRESS, PODS, PORT, control_plane

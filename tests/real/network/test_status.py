@@ -167,7 +167,7 @@ def test_a_stuck_lock(site):
 FLOOD = """
 import asyncio, sys, time, grpc, rapid
 from collections import Counter
-from rapid._member.transport.credentials import Credentials
+from rapid._member.transport.tls.credentials import Credentials
 
 credentials = Credentials(rapid.TLS.from_environment(), Counter())
 

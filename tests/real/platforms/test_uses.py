@@ -12,7 +12,7 @@ import pytest
 import rapid
 import rapid.blocking
 from rapid._base.system import name_system
-from rapid._member.runtime.seed_command import run_command as run_seed_command
+from rapid._member.seeding.seed_command import run_command as run_seed_command
 from tests.repo.docs.test_membership import define
 from tests.support.ports import free_endpoints
 from tests.support.processes import RAPID, run_command, run_python

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.linux
 APPLICATION = """
 import json, os, pathlib, sys
 import rapid
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 
 rapid.preload()
 tls = rapid.TLS.from_environment(required=False)

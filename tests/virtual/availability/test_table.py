@@ -59,7 +59,7 @@ def test_the_kit_imports_a_moved_module_from_where_the_release_has_it(tmp_path) 
     for file in ("rapid/runtime/environment.py", "rapid/testing/kit.py"):
         (kit := tmp_path / file).parent.mkdir(parents=True)
         kit.write_text(
-            "from rapid._member.runtime.services.environment import a\nfrom rapid._base.grpc_import import b"
+            "from rapid._member.process.environment import a\nfrom rapid._base.grpc_import import b"
         )
     use_former_paths(tmp_path)
     assert kit.read_text() == "from rapid.runtime.environment import a\nfrom rapid.grpc_import import b"

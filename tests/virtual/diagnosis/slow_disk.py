@@ -14,8 +14,8 @@ from unittest.mock import patch
 from greenlet import getcurrent, greenlet
 
 import rapid
+from rapid._member.process.environment import environment
 from rapid._member.runtime.driver import Driver
-from rapid._member.runtime.services.environment import environment
 from rapid._member.runtime.state_file import StateFile
 from rapid.testing import VirtualNetwork
 from rapid.testing.engine.process import Process

@@ -21,9 +21,10 @@ import pytest
 import rapid
 from rapid import discovery
 from rapid._base.log import log
-from rapid._member.runtime.own_host import Listener
 from rapid._member.runtime.state_file import StateFile
-from rapid._member.transport import certificates, resolver
+from rapid._member.seeding.own_host import Listener
+from rapid._member.transport import resolver
+from rapid._member.transport.tls import certificates
 from tests.cli import test_status
 from tests.member.transport.name_server import SERVICE, name_server
 from tests.member.transport.tls import test_bundles as pki

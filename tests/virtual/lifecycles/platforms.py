@@ -8,9 +8,9 @@ from math import inf
 from lightkube.models import core_v1, meta_v1
 
 import rapid
-from rapid._member.runtime.kubernetes.pods import list_replicas
-from rapid._member.runtime.seeds import CurrentProvider
-from rapid._member.runtime.witness import Platform
+from rapid._member.seeding.kubernetes.pods import list_replicas
+from rapid._member.seeding.seeds import CurrentProvider
+from rapid._member.seeding.witness import Platform
 from rapid.protocol.recovery.witness import Details
 
 from .deployment import GRACE, Deployment

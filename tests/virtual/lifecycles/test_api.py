@@ -7,7 +7,7 @@ import pytest
 
 import rapid
 from rapid import discovery
-from rapid._member.runtime.witness import find_platform
+from rapid._member.seeding.witness import find_platform
 from rapid.protocol.recovery.siblings import Sibling, Siblings
 from rapid.protocol.recovery.witness import Details, Witness
 from rapid.testing import VirtualNetwork, virtual

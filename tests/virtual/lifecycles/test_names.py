@@ -7,7 +7,7 @@ import pytest
 
 import rapid
 from rapid import discovery
-from rapid._member.runtime.listed_names import ListedNames
+from rapid._member.seeding.listed_names import ListedNames
 from rapid._member.transport import resolver
 from rapid.testing import virtual
 

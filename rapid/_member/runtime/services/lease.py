@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
 
 if TYPE_CHECKING:

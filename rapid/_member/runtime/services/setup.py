@@ -6,14 +6,14 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
-from rapid._member.runtime.advertise import AUTO
-from rapid._member.runtime.seeds import Directory, as_seeds
+from rapid._member.seeding.advertise import AUTO
+from rapid._member.seeding.seeds import Directory, as_seeds
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from rapid._member.runtime.directory import Claim, Registration
     from rapid._member.runtime.options import Options
+    from rapid._member.seeding.directory import Claim, Registration
     from rapid.overlay.member import Endpoint
     from rapid.views.view import View
 
@@ -52,14 +52,14 @@ class Setup:
 
     def read_directory(self) -> DirectoryReader:
         """Return a reader of :attr:`directory`, which the caller must close."""
-        from rapid._member.runtime.directory import Registration  # most members have no directory
+        from rapid._member.seeding.directory import Registration  # most members have no directory
 
         assert self.directory is not None, "the caller has looked"
         return Registration(self.directory, self.cluster_name)
 
     def claim_directory(self) -> Claim:
         """Return an object that publishes JSON fields in the seed directory. The caller must close it."""
-        from rapid._member.runtime.directory import Claim
+        from rapid._member.seeding.directory import Claim
 
         assert self.directory is not None, "the caller has looked"
         return Claim(self.directory, self.cluster_name)

@@ -2,7 +2,7 @@
 
 The member may be suspended or killed at any time, so the guard enforces the deadline, in a session of its
 own. Member and guard exchange JSON lines over the socket whose descriptor is the only argument;
-``guarded.py`` is the member's end. All times come from :data:`rapid._member.runtime.services.clock.clock`,
+``guarded.py`` is the member's end. All times come from :data:`rapid._member.process.clock.clock`,
 which the processes of a host share.
 """
 
@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from rapid._base.system.unix import os, signal, socket
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._tools.agent.command.supervisor_signals import SupervisorSignals, read_parent
 
 LONGEST_WAIT = 0.05

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from rapid._base.system.unix import os, signal
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 
 TERMINATE_BEFORE = 0.1
 """The command gets SIGTERM when this fraction of the lease duration is left. Renewals come earlier."""

@@ -9,7 +9,7 @@ from math import inf
 from pathlib import Path
 
 from rapid._base.system.unix import signal
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 
 SURVIVED = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 MEMORY = 5.0

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.linux
 
 def read(monkeypatch, *, late, wakeups, worked=0.0, write=None):
     """Return the stalls of a timer of one second that fires so late, as (seconds, is_gil)."""
-    from rapid._member.runtime.gil import meter  # it needs Linux
+    from rapid._member.process.gil import meter  # it needs Linux
 
     usage = SimpleNamespace(ru_nvcsw=0, ru_utime=0.0, ru_stime=0.0)
     monkeypatch.setattr(meter, "monotonic", lambda: 0.0)

@@ -17,9 +17,9 @@ pytestmark = pytest.mark.linux
 if sys.platform != "linux":  # the modules below need its C library
     pytest.skip("needs Linux", allow_module_level=True)
 
-from rapid._member.runtime.gil import selector  # noqa: E402 - see above
-from rapid._member.runtime.gil.meter import NO_WAIT, Wait  # noqa: E402 - the same
-from rapid._member.runtime.gil.patience import DEFAULT  # noqa: E402 - the same
+from rapid._member.process.gil import selector  # noqa: E402 - see above
+from rapid._member.process.gil.meter import NO_WAIT, Wait  # noqa: E402 - the same
+from rapid._member.process.gil.patience import DEFAULT  # noqa: E402 - the same
 
 ANY = "127.0.0.1:0"
 YIELDING = Wait(0.4, step=0.001)
@@ -141,7 +141,7 @@ async def test_the_last_member_restores_the_interval(load):
 def test_a_forked_child_has_the_default_interval():
     program = """
 import os, sys, time, warnings, rapid.blocking
-from rapid._member.runtime.gil.meter import Meter, Wait
+from rapid._member.process.gil.meter import Meter, Wait
 warnings.simplefilter("ignore", DeprecationWarning)
 Meter.read = lambda *_: Wait(0.4, 0.001)
 with rapid.blocking.Cluster("127.0.0.1:0"):

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from rapid._base.grpc_import import grpc
-from rapid._member.runtime.loop_thread import loop_thread
+from rapid._member.process.loop_thread import loop_thread
 from rapid._member.transport.calls import PAYLOAD_LIMIT, Calls
 from rapid._member.transport.calls import client as call_client
 from rapid._member.transport.calls import server as call_server

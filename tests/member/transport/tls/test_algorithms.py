@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 import rapid
-from rapid._member.transport import certificates
+from rapid._member.transport.tls import certificates
 from tests.member.transport.test_transport import peer
 from tests.support.library_loop import on_library_loop
 from tests.support.waiting import until

@@ -76,7 +76,7 @@ def test_files_that_change_while_they_are_read(
     authority: CertificateAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tls = authority.tls()
-    looked_at = "rapid._member.transport.certificates.names_in"
+    looked_at = "rapid._member.transport.tls.certificates.names_in"
     monkeypatch.setattr(looked_at, lambda *_: ([str(authority.issue())], []))
     with pytest.raises(TLSError, match="changed while"):
         load(tls)

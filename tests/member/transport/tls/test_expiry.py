@@ -9,8 +9,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid import TLS
-from rapid._member.transport import credentials as module
-from rapid._member.transport.credentials import DAY, EXPIRED, EXPIRING, Credentials
+from rapid._member.transport.tls import credentials as module
+from rapid._member.transport.tls.credentials import DAY, EXPIRED, EXPIRING, Credentials
 from rapid.cli.certificate_authority import CertificateAuthority, alternative_names
 from tests.support.processes import run_python
 

@@ -12,8 +12,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid import TLS, Endpoint
-from rapid._member.transport import credentials
-from rapid._member.transport.credentials import REFUSED
+from rapid._member.transport.tls import credentials
+from rapid._member.transport.tls.credentials import REFUSED
 from tests.member.transport.authority import CertificateAuthority, replace
 from tests.member.transport.test_transport import peer
 from tests.support.library_loop import on_library_loop

@@ -18,9 +18,9 @@ from cryptography import x509
 from structlog.testing import capture_logs
 
 from rapid import TLS, Cluster, Endpoint, Settings, SettingsError, TLSError
-from rapid._member.transport.credentials import Credentials
-from rapid._member.transport.secret import list_doubts, parse_secrets
 from rapid._member.transport.tls import Material, load
+from rapid._member.transport.tls.credentials import Credentials
+from rapid._member.transport.tls.secret import list_doubts, parse_secrets
 from tests.member.transport.test_transport import Peer
 from tests.support.joining import fail_to_join
 from tests.support.library_loop import on_library_loop

@@ -14,8 +14,8 @@ from cryptography import x509
 from structlog.testing import capture_logs
 
 import rapid
-from rapid._member.transport import algorithms, certificates, trial
-from rapid._member.transport.credentials import Credentials
+from rapid._member.transport.tls import algorithms, certificates, trial
+from rapid._member.transport.tls.credentials import Credentials
 from rapid.testing import virtual
 from tests.member.transport.tls import test_bundles as pki
 from tests.member.transport.tls.test_algorithms import rsa_key
@@ -27,7 +27,7 @@ DOUBTED = "gRPC may reject the certificates"
 PROGRAM = """
 import sys
 import rapid
-from rapid._member.transport import algorithms
+from rapid._member.transport.tls import algorithms
 
 algorithms.MEMBER_KEYS = ()
 def load():

@@ -80,7 +80,7 @@ def discover():
 
 
 def list_pods():
-    import_module("rapid._member.runtime.kubernetes.api").TIMEOUT = 60
+    import_module("rapid._member.seeding.kubernetes.api").TIMEOUT = 60
     pods, answers = discovery.kubernetes("app=shop", 7400, service_account=os.environ["HOME"]), []
 
     async def seeds():

@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
 from rapid._tools.agent.command.guarded import GuardedCommand
 from tests.support.processes import is_running, parent_of
 from tests.support.waiting import until

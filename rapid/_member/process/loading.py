@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from importlib import import_module
 
 from rapid._base.concurrency.futures import uncancellable_future
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 from rapid.errors import StateError
 
 

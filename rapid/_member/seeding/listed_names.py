@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from rapid._member.parsing import normalize_address
-from rapid._member.runtime.seeds import resolve
+from rapid._member.seeding.seeds import resolve
 from rapid._member.transport.resolver import DENIALS, LookUp, explain_delay, explained, is_address
 from rapid.overlay.member import Endpoint
 

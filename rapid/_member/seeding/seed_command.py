@@ -11,7 +11,7 @@ from typing import IO
 from rapid._base.concurrency.green import find_subprocess
 from rapid._base.system.paths import get_directory, locate
 from rapid._base.system.processes import kill_group, prepare_command
-from rapid._member.runtime.seeds import start_directory
+from rapid._member.seeding.seeds import start_directory
 from rapid._member.transport.daemon_thread import on_daemon_thread
 
 _ERROR_TAIL = 300

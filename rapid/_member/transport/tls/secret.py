@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from rapid._member.parsing import decode, trim, unquote
-from rapid._member.transport.secret_strength import MIN_LENGTH, find_doubt, find_weakness
+from rapid._member.transport.tls.secret_strength import MIN_LENGTH, find_doubt, find_weakness
 from rapid.errors import TLSError
 
 if TYPE_CHECKING:

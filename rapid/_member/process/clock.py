@@ -1,8 +1,8 @@
-"""The clocks of the running code's :mod:`~rapid._member.runtime.services.environment`."""
+"""The clocks of the running code's :mod:`~rapid._member.process.environment`."""
 
 from __future__ import annotations
 
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.environment import environment
 
 __all__ = ["clock", "wall_clock_ns"]
 

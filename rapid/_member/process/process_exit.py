@@ -12,7 +12,7 @@ from typing import Protocol
 
 from rapid._base.concurrency.waiting import wait_for_all
 from rapid._base.log import flush
-from rapid._member.runtime import sigterm
+from rapid._member.process import sigterm
 
 MARGIN = 0.5
 """Seconds that a member may take to free its port, in addition to its own ``exit_timeout``."""

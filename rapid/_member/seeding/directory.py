@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 from rapid._base.log import log
 from rapid._base.system.files import LockedFile, WatchedFile, describe_owner, find_machine, find_network
-from rapid._member.runtime.services.clock import wall_clock_ns
-from rapid._member.runtime.services.environment import environment
+from rapid._member.process.clock import wall_clock_ns
+from rapid._member.process.environment import environment
 from rapid.errors import BindError, EndpointError
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, Member, NodeId, as_endpoint

@@ -14,8 +14,8 @@ from weakref import WeakSet
 from rapid._base.concurrency.originals import monotonic, selectors, sleep
 from rapid._base.log import log
 from rapid._base.system.unix import os
-from rapid._member.runtime.gil.meter import STALL, STRAY_WAKEUPS, Meter
-from rapid._member.runtime.gil.patience import Patience
+from rapid._member.process.gil.meter import STALL, STRAY_WAKEUPS, Meter
+from rapid._member.process.gil.patience import Patience
 
 REVIEW = 10.0
 """Seconds after a stall at which the thread no longer counts as starved, unless most of its wake-ups have
@@ -36,7 +36,7 @@ LOOK_EVERY = 0.5
 @cache
 def _load_system_calls() -> ModuleType | None:
     try:
-        from rapid._member.runtime.gil import system_calls
+        from rapid._member.process.gil import system_calls
     except (ImportError, OSError, AttributeError) as error:  # Python lacks ctypes, or is linked statically
         log.warning("a busy interpreter may delay the member longer", reason=str(error))
         return None

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 from rapid._base.log import log
-from rapid._member.transport.algorithms import Doubt, list_doubts
-from rapid._member.transport.bundle import Bundle
-from rapid._member.transport.der import read_certificate
+from rapid._member.transport.tls.algorithms import Doubt, list_doubts
+from rapid._member.transport.tls.bundle import Bundle
+from rapid._member.transport.tls.der import read_certificate
 from rapid.errors import TLSError
 
 Path = str | os.PathLike[str]
@@ -60,7 +60,7 @@ def names_in(tls: Files, contents: Contents, is_reload: bool = False, may_block:
     if (answer := _answers.get(hash(contents))) is None:
         if not may_block:
             raise BlockingIOError
-        from rapid._member.transport.trial import ask_grpc  # an ordinary start does without its imports
+        from rapid._member.transport.tls.trial import ask_grpc  # an ordinary start does without its imports
 
         answer = _answers[hash(contents)] = ask_grpc(contents)
     if answer is not True:

@@ -16,7 +16,7 @@ from rapid._base.concurrency.futures import submit
 from rapid._base.concurrency.originals import Lock
 from rapid._base.concurrency.threads import Thread, create_loop, start_thread
 from rapid._base.log import log
-from rapid._member.runtime.foreign_logs import relayed
+from rapid._member.process.foreign_logs import relayed
 from rapid.errors import StateError
 
 _REST = 1.0
@@ -45,7 +45,7 @@ def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 def _create_loop() -> asyncio.AbstractEventLoop:
     """Return an event loop that counters GIL starvation on Linux, and a plain one on other systems."""
     if sys.platform == "linux":
-        from rapid._member.runtime.gil.loop import GilLoop
+        from rapid._member.process.gil.loop import GilLoop
 
         return create_loop(GilLoop)
     return create_loop()

@@ -22,11 +22,11 @@ from lightkube.resources.core_v1 import Pod
 
 from rapid._base.concurrency.green import uses_gevent
 from rapid._base.concurrency.originals import Lock, sleep
-from rapid._member.runtime.kubernetes.connection import Connection
-from rapid._member.runtime.kubernetes.pods import find_pod, list_crashed, list_replicas, read_revision
-from rapid._member.runtime.kubernetes.releases import explain_risk, list_siblings, split_selector
-from rapid._member.runtime.services.clock import clock
-from rapid._member.runtime.witness import Platform
+from rapid._member.process.clock import clock
+from rapid._member.seeding.kubernetes.connection import Connection
+from rapid._member.seeding.kubernetes.pods import find_pod, list_crashed, list_replicas, read_revision
+from rapid._member.seeding.kubernetes.releases import explain_risk, list_siblings, split_selector
+from rapid._member.seeding.witness import Platform
 from rapid._member.transport.daemon_thread import on_daemon_thread
 from rapid.overlay.member import Endpoint
 from rapid.protocol.recovery.siblings import Sibling

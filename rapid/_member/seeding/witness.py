@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from math import inf
 from typing import NoReturn
 
-from rapid._member.runtime.listed_names import ListedNames
-from rapid._member.runtime.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, SeedProvider
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
+from rapid._member.seeding.listed_names import ListedNames
+from rapid._member.seeding.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, SeedProvider
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import at_most

@@ -10,15 +10,15 @@ from contextlib import closing, suppress
 from ipaddress import ip_address
 
 from rapid._base.log import log
-from rapid._member.runtime.own_host import (
+from rapid._member.seeding.own_host import (
     is_loopback,
     is_own_name,
     is_wildcard,
     list_interface_addresses,
     resolve_host,
 )
-from rapid._member.runtime.seeds import Discovery, SeedProvider, lookup_timeout
-from rapid._member.runtime.witness import Witnessing
+from rapid._member.seeding.seeds import Discovery, SeedProvider, lookup_timeout
+from rapid._member.seeding.witness import Witnessing
 from rapid._member.transport.resolver import LookUp
 from rapid.errors import BindError
 from rapid.overlay.member import Endpoint, as_endpoint

@@ -16,9 +16,9 @@ from xxhash import xxh64_hexdigest
 from rapid._base.concurrency.originals import Lock
 from rapid._base.log import log
 from rapid._base.system.files import find_machine
-from rapid._member.runtime.directory import Registration
-from rapid._member.runtime.presence import Presence
-from rapid._member.runtime.services.clock import clock
+from rapid._member.process.clock import clock
+from rapid._member.seeding.directory import Registration
+from rapid._member.seeding.presence import Presence
 
 if TYPE_CHECKING:
     from rapid.overlay.member import ClusterId

@@ -24,7 +24,7 @@ __all__ = ["Environment", "current", "environment"]
 
 
 class LibraryLoop(Protocol):
-    """The event loop on which members run; see :class:`rapid._member.runtime.loop_thread.LoopThread`.
+    """The event loop on which members run; see :class:`rapid._member.process.loop_thread.LoopThread`.
 
     ``lost`` is called when the loop will run nothing anymore: with the error, or None after a virtual crash.
     """
@@ -61,7 +61,7 @@ class Environment:
 
     def library_loop(self) -> LibraryLoop:
         """Return the event loop of this process's members."""
-        from rapid._member.runtime.loop_thread import loop_thread
+        from rapid._member.process.loop_thread import loop_thread
 
         return loop_thread()
 

@@ -8,7 +8,7 @@ from datetime import datetime
 
 from lightkube.models.core_v1 import Pod
 
-from rapid._member.runtime.kubernetes.pods import by_age, find_declared, list_containers, list_replicas
+from rapid._member.seeding.kubernetes.pods import by_age, find_declared, list_containers, list_replicas
 from rapid.protocol.recovery.siblings import Sibling
 
 _TERM = re.compile(r"(?:[^,(]|\([^)]*\))+")

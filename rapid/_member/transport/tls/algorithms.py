@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Sequence
 from itertools import pairwise
 
-from rapid._member.transport.der import Certificate, children, read_certificate, split
+from rapid._member.transport.tls.der import Certificate, children, read_certificate, split
 
 Doubt = tuple[str, str]
 """A reason why gRPC may reject a chain: the field of :class:`rapid.TLS` to blame, and the problem."""

@@ -9,7 +9,7 @@ from typing import Any
 from rapid._base.concurrency.loop import CallOnThread, Loop
 from rapid._base.concurrency.mailbox import find_running_loop
 from rapid._base.log import log
-from rapid._member.runtime.gil.selector import GilSelector
+from rapid._member.process.gil.selector import GilSelector
 
 
 class GilLoop(Loop):

@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import combinations
 from math import inf
 
-from rapid._member.transport.der import Certificate, read_certificate
+from rapid._member.transport.tls.der import Certificate, read_certificate
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)-----END CERTIFICATE-----")
 _KEY_IDENTIFIER = "551d0e"

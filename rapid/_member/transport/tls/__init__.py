@@ -15,8 +15,8 @@ from typing import Any, Literal, overload
 from rapid._base.arguments import is_misread_as_flag
 from rapid._base.log import log
 from rapid._member.parsing import unquote
-from rapid._member.transport import secret as shared
-from rapid._member.transport.bundle import Bundle
+from rapid._member.transport.tls import secret as shared
+from rapid._member.transport.tls.bundle import Bundle
 from rapid.errors import WITHOUT_SSL, TLSError
 
 PEM_LIMIT = 16 << 20
@@ -314,7 +314,7 @@ def load(tls: TLS, *, is_reload: bool = False, may_block: bool = True) -> Materi
         return _from_file("secret_file", tls.file).material
     try:
         # it needs ssl, and members without TLS do without
-        from rapid._member.transport.certificates import names_in
+        from rapid._member.transport.tls.certificates import names_in
     except ModuleNotFoundError as missing:
         if missing.name not in ("ssl", "_ssl"):
             raise
