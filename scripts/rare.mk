@@ -25,8 +25,8 @@ OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/d
 	tests/protocol/test_node.py tests/protocol/join/test_join_attempt.py tests/protocol/epoch/test_gossip.py \
 	tests/protocol/clusters/test_leaving.py tests/protocol/recovery/test_merge.py tests/simulation/test_world.py \
 	tests/base/test_calling.py tests/member/runtime/test_subscription.py tests/member/runtime/test_shutdowns.py \
-	tests/member/runtime/test_cluster.py tests/member/runtime/test_feed.py tests/member/runtime/test_loop_thread.py \
-	tests/base/test_grpc_import.py tests/member/runtime/test_ordinary_end.py tests/blocking/test_blocking.py tests/base/test_log.py \
+	tests/member/runtime/test_cluster.py tests/member/runtime/test_feed.py tests/member/process/test_loop_thread.py \
+	tests/base/test_grpc_import.py tests/member/process/test_ordinary_end.py tests/blocking/test_blocking.py tests/base/test_log.py \
 	tests/member/transport/tls tests/cli/test_certs.py tests/base/test_values.py tests/views/test_view.py \
 	tests/features/locking/test_locks.py tests/features/work/test_guard.py tests/features/work/test_cancellation.py tests/features/work/test_bystanders.py
 

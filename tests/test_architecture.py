@@ -17,7 +17,7 @@ from tests.support.processes import run_python
 
 PACKAGE = Path(__file__).parent.parent / "rapid"
 
-GROUP = re.compile(r"^rapid\.(?:_(?:base|member|features|tools)\.|_(?=deprecated))")
+GROUP = re.compile(r"^rapid\._(?:base|member|features|tools)\.")
 """The checks name a module without its group: ``rapid._member.runtime`` is ``rapid.runtime``."""
 
 BELOW = {"overlay", "detection", "consensus", "protocol"}
@@ -36,7 +36,10 @@ FEATURES = (
 ON_THE_INTERFACE = (*FEATURES, "rapid.ticks", "examples.barrier")
 """``ticks`` lies below ``Cluster``, whose methods list and reset the records of schedules."""
 INTERFACE = "rapid.runtime.services"
-INTERNALS = tuple(f"rapid.{layer}" for layer in (*BELOW, "runtime", "transport", "proto"))
+EXPORTED = (INTERFACE, "rapid.process.clock", "rapid.process.environment")
+INTERNALS = tuple(
+    f"rapid.{layer}" for layer in (*BELOW, "runtime", "seeding", "process", "transport", "proto")
+)
 VALUES = ("rapid.overlay.member", "rapid.overlay.cut", "rapid.overlay.agreed_values")
 """The modules of the core that define what a view consists of."""
 PRIVATE = (
@@ -280,7 +283,7 @@ def imports_past_the_interface(sources: Sources, users: Sources | None = None) -
                 continue  # the first half of `from a import b`
             own = sources.ours(name)
             attribute = name.removeprefix(f"{own}.").partition(".")[0]
-            if not (is_any_of(own, (INTERFACE,)) and attribute in sources.exports(own)):
+            if not (is_any_of(own, EXPORTED) and attribute in sources.exports(own)):
                 found.add(f"{module}:{line} uses {name}")
     return sorted(found)
 
@@ -494,7 +497,6 @@ def test_the_check_finds_another_way_to_a_thread_or_loop(text: str, tmp_path: Pa
         ("from rapid.runtime import feed", "runtime.feed"),
         ("from ..runtime.feed import Feed", "runtime.feed.Feed"),
         ("import rapid\nrapid.runtime.feed.Feed()", "runtime.feed.Feed"),
-        ("from rapid.runtime.clock import clock", "runtime.clock.clock"),  # a former path
         ("def f():\n    import rapid.transport.calls", "transport.calls"),
         ("if TYPE_CHECKING:\n    from rapid.protocol.node import Node", "protocol.node.Node"),
     ],

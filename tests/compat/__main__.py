@@ -21,7 +21,7 @@ BRIEF_WITH_OLDEST = (
     *BRIEF,
     "tests/member/transport",
     "tests/member/runtime/test_cluster.py",
-    "tests/member/runtime/test_loop_thread.py",
+    "tests/member/process/test_loop_thread.py",
 )
 WHOLE = ("tests/proto", "tests/member/runtime", "tests/member/transport")
 

@@ -20,7 +20,7 @@ PATHS = {
         simulation/test_scenarios.py::test_a_quarter_of_the_members_crash
         simulation/test_scenarios.py::test_half_of_20_members_crash_and_the_rest_say_so
 
-        member/runtime/test_cluster.py member/runtime/test_feed.py member/runtime/test_seeds.py
+        member/runtime/test_cluster.py member/runtime/test_feed.py member/seeding/test_seeds.py
         member/runtime/test_subscription.py member/transport/calls/test_calls.py
         member/transport/test_transport.py member/transport/tls/test_members.py
         member/transport/tls/test_senders.py

@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from rapid import ViewChange, blocking, discovery
-from tests.member.runtime.test_kubernetes import Handler, Server, pod
+from tests.member.seeding.test_kubernetes import Handler, Server, pod
 from tests.support.waiting import WITHIN, wait_until
 
 PATCHES = ["gevent", "gevent_with_threads", "eventlet_with_threads"]

@@ -13,12 +13,11 @@ import pytest
 
 import rapid
 from rapid import Settings
+from tests.member.runtime.test_addresses import V4, member, until_all_agree
 from tests.member.transport.names import Names, loopbacks
 from tests.repo.docs.programs import defined_by
 from tests.support.ports import free_port
 from tests.support.waiting import until
-
-from .test_addresses import V4, member, until_all_agree
 
 GUIDE = Path(__file__).parents[3] / "docs/operations/discovery.md"
 

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from rapid import Settings, blocking
-from tests.member.runtime.test_ordinary_end import founder, removal
+from tests.member.process.test_ordinary_end import founder, removal
 from tests.real.platforms.isolation import unshare
 from tests.support.markers import slow_except, slow_for
 from tests.support.processes import run_command
