@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 import yaml
 
-from rapid._deprecated import names as deprecated
 from scripts.release import lock
 from tests.repo.docs.test_commands import check
 
@@ -30,8 +29,7 @@ FILES = [
 ]
 
 Table = dict[str, Any]
-ALL_EXTRAS = CONFIGURATION["project"]["optional-dependencies"]
-EXTRAS = {name: needs for name, needs in ALL_EXTRAS.items() if name not in deprecated.EXTRAS}
+EXTRAS = CONFIGURATION["project"]["optional-dependencies"]
 
 
 def read(file: Path) -> Table:
@@ -177,7 +175,7 @@ def test_dependency_updates_are_configured_for_existing_folders() -> None:
 
 def test_groups_are_for_the_project_and_extras_for_users() -> None:
     groups, extras = CONFIGURATION["dependency-groups"], EXTRAS
-    assert set(groups) & set(extras) <= {"bench"}, "only the deprecated group has the name of an extra"
+    assert not set(groups) & set(extras)
     every, *declarative = extras["all"]
     assert [entry.partition(";")[0] for entry in declarative] == extras["declarative"]
     named = re.fullmatch(r"rapid-membership\[(.+)\]", every)
@@ -192,18 +190,3 @@ def test_the_page_on_installing_names_every_extra() -> None:
     page = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
     rows = " ".join(re.findall(r"^\| (`.+?) \|", page, re.MULTILINE))
     assert sorted(re.findall(r"`(\w+)`", rows)) == sorted(EXTRAS)
-
-
-def test_a_deprecated_extra_installs_what_its_successor_does() -> None:
-    def group(name: str) -> set[str]:
-        entries = CONFIGURATION["dependency-groups"][name]
-        included = [group(entry["include-group"]) for entry in entries if isinstance(entry, dict)]
-        return {entry for entry in entries if isinstance(entry, str)}.union(*included)
-
-    assert {name: set(ALL_EXTRAS[name]) for name in deprecated.EXTRAS} == {
-        "dev": {"rapid-membership[all]", *group("dev")},
-        "docs": group("docs"),
-        "fuzz": {"rapid-membership[dev]", *group("fuzz") - group("dev")},
-        "package": group("package"),
-        "placement": {"rapid-membership[declarative]"},
-    }
