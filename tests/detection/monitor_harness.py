@@ -20,9 +20,10 @@ from rapid.detection.failure_detector import (
 )
 from rapid.detection.monitor import CheckSubject, Faulty, Monitor, ProbeSubject, Step
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.settings import Settings
 from rapid.simulation.engine.scheduler import Scheduler
+from tests.support.node_ids import id_of
 
 RTT = 0.001
 LAN = Settings.lan()
@@ -183,4 +184,4 @@ def at(number: int) -> Endpoint:
 
 
 def member(number: int) -> Member:
-    return Member(at(number), NodeId(number.to_bytes(16, "big")))
+    return Member(at(number), id_of(number))

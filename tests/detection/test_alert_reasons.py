@@ -9,7 +9,7 @@ import pytest
 from rapid.detection.alert import AlertReason
 from rapid.detection.edge import IDLE
 from rapid.detection.failure_detector import FailureDetectorFactory
-from rapid.overlay.member import NodeId
+from tests.support.node_ids import id_of
 
 from .monitor_harness import Bench, with_every_detector
 
@@ -98,7 +98,7 @@ def test_a_subject_replaced_by_another_process_is_reported_as_replaced() -> None
     edge = bench.edge(bench.one)
     while edge.phase == IDLE:
         bench.run(0.1)
-    bench.follow(bench.monitor.on_answered(bench.one, NodeId(b"z" * 16), edge.sequence, bench.now))
+    bench.follow(bench.monitor.on_answered(bench.one, id_of("z"), edge.sequence, bench.now))
     assert bench.one in bench.verdicts
     assert edge.reason is AlertReason.REPLACED, "whatever failed before"
 

@@ -8,8 +8,8 @@ import pytest
 from rapid.detection.link_quality import WINDOW
 from rapid.detection.pacing import BACKOFF_AFTER, LONGEST_PAUSE
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import NodeId
 from tests.detection.monitor_harness import LAN, Bench, at, member
+from tests.support.node_ids import id_of
 
 RESEND = LAN.probe_timeout / 2
 
@@ -89,8 +89,8 @@ def test_slow_first_answers_and_slow_health_checks_are_no_noise():
 
 def test_the_answer_of_another_process_is_no_noise():
     bench = with_silent_subject(settled())
-    bench.monitor.on_answered(bench.one, NodeId(b"another process "), 0, bench.now)
-    bench.monitor.on_answered(at(99), NodeId(b"another process "), 0, bench.now)
+    bench.monitor.on_answered(bench.one, id_of("another"), 0, bench.now)
+    bench.monitor.on_answered(at(99), id_of("another"), 0, bench.now)
     assert not bench.links.measure_noise(bench.now)
 
 

@@ -12,14 +12,15 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
+from tests.support.node_ids import id_of
 
 CLUSTER = ClusterId(bytes(16))
 K = 10
 
 
 def member(number: int) -> Member:
-    return Member(Endpoint("10.0.0.1", 7000 + number), NodeId(number.to_bytes(16, "big")))
+    return Member(Endpoint("10.0.0.1", 7000 + number), id_of(number))
 
 
 def configuration(size: int) -> Configuration:
@@ -324,7 +325,7 @@ def test_an_invalid_alert_is_rejected_with_its_reason(alert: Alert, problem: str
 
 
 def test_an_alert_about_an_earlier_process_at_the_address_is_rejected() -> None:
-    stale = Member(member(0).endpoint, NodeId(b"x" * 16))
+    stale = Member(member(0).endpoint, id_of("x"))
     alert = Alert(member(1).endpoint, stale, Status.DOWN, 1)
     assert CutDetector(configuration(4), 9, 3).problem(alert) == "about_non_member"
 

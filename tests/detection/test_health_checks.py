@@ -8,7 +8,7 @@ import pytest
 
 from rapid.detection.failure_detector import ConsecutiveDetector
 from rapid.detection.pacing import STABLE_AFTER
-from rapid.overlay.member import NodeId
+from tests.support.node_ids import id_of
 
 from .monitor_harness import SLACK, Bench
 
@@ -92,7 +92,7 @@ def test_a_health_check_of_an_earlier_probe_or_process_is_ignored() -> None:
     _, endpoint, sequence = bench.checks[0]
     node_id = bench.edge(endpoint).subject.node_id
     bench.follow(bench.monitor.on_health_checked(endpoint, node_id, sequence - 1, False, bench.now))
-    bench.follow(bench.monitor.on_health_checked(endpoint, NodeId(b"z" * 16), sequence, False, bench.now))
+    bench.follow(bench.monitor.on_health_checked(endpoint, id_of("z"), sequence, False, bench.now))
     bench.run(10.0)
     bench.follow(bench.monitor.on_health_checked(endpoint, node_id, sequence, False, bench.now))
     bench.run(10.0)

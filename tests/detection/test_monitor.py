@@ -21,8 +21,9 @@ from rapid.detection.monitor import Monitor
 from rapid.detection.pacing import STABLE_AFTER
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import Member, NodeId
+from rapid.overlay.member import Member
 from rapid.settings import Settings
+from tests.support.node_ids import id_of
 
 from .monitor_harness import LAN, RTT, SLACK, Bench, Subject, at, member, with_every_detector
 
@@ -64,7 +65,7 @@ def test_a_subject_that_fails_to_answer_is_probed_at_once_and_then_once_an_inter
 def test_a_subject_that_has_become_stable_is_probed_with_the_other_stable_ones() -> None:
     bench = Bench()
     bench.run(bench.edge(bench.other).at + 0.5)
-    restarted = Member(bench.one, NodeId(b"r" * 16))
+    restarted = Member(bench.one, id_of("r"))
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, bench.settings.k)
     bench.monitor.configure(renewed, at(0), bench.now)
@@ -360,9 +361,9 @@ def test_an_answer_of_another_process_at_the_address_is_a_verdict_at_once() -> N
         bench.subjects[bench.one].rtt = 0.01
         bench.run(0.005)
     sequence = bench.edge(bench.one).sequence
-    bench.follow(bench.monitor.on_answered(bench.one, NodeId(b"z" * 16), sequence - 1, bench.now))
+    bench.follow(bench.monitor.on_answered(bench.one, id_of("z"), sequence - 1, bench.now))
     assert bench.verdicts == {}  # that ack is for some earlier probe, of an earlier process maybe
-    bench.follow(bench.monitor.on_answered(bench.one, NodeId(b"z" * 16), sequence, bench.now))
+    bench.follow(bench.monitor.on_answered(bench.one, id_of("z"), sequence, bench.now))
     assert bench.verdicts == {bench.one: bench.now}
 
 
@@ -384,7 +385,7 @@ def test_an_edge_keeps_its_history_across_configurations_and_a_new_process_has_n
     bench.follow(bench.monitor.faulty(bench.now))
     assert bench.edge(bench.one) is kept
     assert list(bench.verdicts) == [bench.one]
-    restarted = Member(bench.one, NodeId(b"r" * 16))
+    restarted = Member(bench.one, id_of("r"))
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, bench.settings.k)
     bench.monitor.configure(renewed, at(0), bench.now)
@@ -408,7 +409,7 @@ def test_an_edge_has_its_subject_as_it_was_updated() -> None:
 def test_new_subjects_are_probed_later_after_a_bulk_join(crowd: int, intervals: float) -> None:
     bench = Bench(size=6)
     bench.run(5.0)
-    restarted = Member(bench.one, NodeId(b"r" * 16))
+    restarted = Member(bench.one, id_of("r"))
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, bench.settings.k)
     other = bench.edge(bench.other).at
@@ -424,7 +425,7 @@ def test_a_few_new_subjects_are_probed_with_the_others() -> None:
     bench = Bench(size=6)
     bench.run(5.0)
     tick = bench.edge(bench.other).at
-    restarted = Member(bench.one, NodeId(b"r" * 16))
+    restarted = Member(bench.one, id_of("r"))
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, bench.settings.k)
     bench.monitor.configure(renewed, at(0), tick - 0.005)

@@ -34,7 +34,7 @@ def address_sets(size: int, count: int) -> Iterator[Configuration]:
         members = [
             Member(
                 Endpoint(f"10.{rng.randrange(256)}.{rng.randrange(256)}.{number}", rng.randrange(1, 65536)),
-                NodeId(rng.randbytes(16)),
+                NodeId.draw(rng),
             )
             for number in range(size)
         ]

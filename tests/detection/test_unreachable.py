@@ -13,13 +13,14 @@ from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
+from tests.support.node_ids import id_of
 
 K = 10
 
 
 def member(number: int, *, votes: bool = True, **metadata: str) -> Member:
-    return Member(Endpoint("10.0.0.1", 7000 + number), NodeId(bytes([number]) * 16), metadata, votes)
+    return Member(Endpoint("10.0.0.1", 7000 + number), id_of(number), metadata, votes)
 
 
 def configuration(voters: int, others: int = 3) -> Configuration:

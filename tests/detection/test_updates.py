@@ -15,14 +15,15 @@ from rapid.detection.routine_changes import FEW_MEMBERS
 from rapid.detection.subject_reports import SubjectReports
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
+from tests.support.node_ids import id_of
 
 K, H, L = 10, 9, 3
 ALL = (1 << K) - 1
 
 
 def member(number: int, *, votes: bool = True, role: str = "") -> Member:
-    node_id = NodeId(number.to_bytes(16, "big"))
+    node_id = id_of(number)
     return Member(Endpoint("10.0.0.1", 7000 + number), node_id, {"role": role} if role else {}, votes)
 
 
@@ -115,7 +116,7 @@ def test_a_few_reports_of_a_failure_do_not_delay_an_update() -> None:
 
 
 def test_the_next_process_at_an_address_joins_though_the_former_one_was_to_be_updated() -> None:
-    joiner = replace(member(3), node_id=NodeId(b"n" * 16))
+    joiner = replace(member(3), node_id=id_of("n"))
     cut = proposed(
         VIEW,
         [
@@ -210,7 +211,7 @@ def test_where_many_vote_the_observers_report_updates() -> None:
 def test_an_update_that_changes_nothing_is_not_valid() -> None:
     detector = CutDetector(VIEW, H, L)
     assert detector.problem(Alert(None, member(3), Status.UPDATED, ALL)) == "update_without_change"
-    other = replace(member(3, role="new"), node_id=NodeId(b"n" * 16))
+    other = replace(member(3, role="new"), node_id=id_of("n"))
     assert detector.problem(Alert(None, other, Status.UPDATED, ALL)) == "about_non_member"
 
 

@@ -20,13 +20,14 @@ from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.overlay.ring_storage import Block, Ring
 from rapid.overlay.rings import backward_ring, ring_keys, rings_of
+from tests.support.node_ids import id_of
 
 CLUSTER = ClusterId(b"c" * 16)
 K = 10
 
 
 def node_id(number: int) -> NodeId:
-    return NodeId(number.to_bytes(16, "big"))
+    return id_of(number)
 
 
 def member(number: int, life: int = 0, role: str = "") -> Member:

@@ -9,7 +9,6 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.amendments import has_departing_voter, with_quorum, with_voter
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import LEVEL_0_3
 from tests.protocol.clusters.test_seats import cluster, voter, without
 
 A, B, C, D = map(voter, range(4))
@@ -107,11 +106,6 @@ def test_a_process_takes_part_as_a_member_or_on_its_seat_and_its_successor_does_
     view, successor = cluster(A, seats=[B]), replace(A, node_id=D.node_id)
     assert [view.takes_part(one) for one in (A, B, C, successor)] == [True, True, False, False]
     assert cluster(A, B).absent_from(view) == [B.endpoint]
-
-
-def test_the_oldest_level_that_releases_seats():
-    before = cluster(A, voter(1, level=LEVEL_0_3), seats=[C])
-    assert with_quorum(before, leaves(A)) == leaves(A, C)
 
 
 def test_a_silent_heir_is_replaced_in_the_proposal():

@@ -7,11 +7,12 @@ from random import Random
 from typing import Any
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.context import Context
 from rapid.protocol.node import Node
 from rapid.protocol.options import NodeOptions
 from rapid.settings import Settings
+from tests.support.node_ids import id_of
 
 
 def new_node(me: Endpoint, settings: Settings, rng: Random, *, expected: int = 1, **options: Any) -> Node:
@@ -27,8 +28,5 @@ def new_context(
 
 
 def configuration(size: int, cluster_id: bytes = b"m") -> Configuration:
-    members = [
-        Member(Endpoint("10.0.0.1", 7000 + number), NodeId(number.to_bytes(16, "big")))
-        for number in range(size)
-    ]
+    members = [Member(Endpoint("10.0.0.1", 7000 + number), id_of(number)) for number in range(size)]
     return Configuration.of(ClusterId(cluster_id * 16), 1, members, 10)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import GossipBatch
 from rapid.protocol.node import Node
+from tests.support.node_ids import id_of
 
 from .harness import Net, view
 
@@ -17,7 +18,7 @@ CLUSTER = ClusterId(b"c" * 16)
 def named(number: int, **metadata: str) -> Member:
     """One of any number of them."""
     endpoint = Endpoint(f"10.1.{number >> 8 & 255}.{number & 255}", 7000 + (number >> 16))
-    return Member(endpoint, NodeId(number.to_bytes(16, "big")), metadata)
+    return Member(endpoint, id_of(number), metadata)
 
 
 def up(configuration: Configuration, joiner: Member) -> Alert:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, TrustedClusters
 from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
@@ -15,6 +15,7 @@ from rapid.protocol.recovery.roll_call import RollCall
 from rapid.settings import Settings
 from rapid.simulation.engine.scheduler import Scheduler
 from tests.protocol.builders import new_context
+from tests.support.node_ids import id_of
 
 from .harness import at
 
@@ -39,7 +40,7 @@ class JoinerHarness:
         cluster_name: str = "",
     ) -> None:
         self.time = Scheduler()
-        member = Member(at(me), NodeId(b"0" * 16))
+        member = Member(at(me), id_of("0"))
         self.seeds: dict[Endpoint, Seed] = {}
         self.refusing: set[Endpoint] = set()
         self.looked_up = seeds
@@ -131,7 +132,7 @@ def saying(
             version,
             observers,
             detail,
-            NodeId(b"s" * 16),
+            id_of("s"),
             request.attempt,
             (at(30), at(31), at(30)) if status is JoinStatus.ADDRESS_IN_USE else (),
         )

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, NodeId
+from rapid.overlay.member import ClusterId
 from rapid.protocol.messages import (
     JoinReply,
     JoinStatus,
@@ -19,9 +19,10 @@ from rapid.protocol.messages import (
 from rapid.protocol.outputs import Reply, Send
 from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, Process, decide, removal, state_of
+from tests.support.node_ids import id_of
 
 FORMER, HERE, ELSEWHERE = (ClusterId(letter * 16) for letter in (b"b", b"c", b"e"))
-OTHER = NodeId(b"other process   ")
+OTHER = id_of("other")
 
 
 def run(process: Process, until: float, *, answered: bool = False) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.acceptance import FROM_ANYONE, RULES, VERSIONS_AHEAD
 from rapid.protocol.known_peers import PAST_LIMIT, KnownPeers
 from rapid.protocol.messages import (
@@ -36,6 +36,7 @@ from rapid.protocol.messages import (
 )
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import Send
+from tests.support.node_ids import id_of
 
 from .fakes import epoch_of, named
 from .harness import Net, agree, at, view
@@ -43,7 +44,7 @@ from .scripted_network import reports
 
 EVIL, FRIEND = at(66), at(67)
 NEW = ClusterId(b"z" * 16)
-ME = NodeId(b"e" * 16)
+ME = id_of("e")
 
 
 def what_it_may_say(mine: Configuration, sender: Endpoint) -> dict[type[object], Message]:

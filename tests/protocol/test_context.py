@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_0_2, LEVEL_KEY, PROTOCOL_LEVEL, Member, NodeId
+from rapid.overlay.member import LEVEL_KEY, PROTOCOL_LEVEL, Member, NodeId
 from rapid.protocol.context import ANY_NODE, Context
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch
@@ -169,7 +169,7 @@ def test_a_restart_keeps_an_update_unless_its_argument_has_changed(started: Any,
 
 def test_an_upgraded_process_states_its_level_since_it_keeps_its_node_id() -> None:
     context = context_of()
-    context.identity.resume(DurableState(Member(at(0), NodeId.draw(Random(2), LEVEL_0_2)), FIVE))
+    context.identity.resume(DurableState(Member(at(0), NodeId.draw(Random(2), level=3)), FIVE))
     assert context.identity.wanted.metadata == {"zone": "a", LEVEL_KEY: str(PROTOCOL_LEVEL)}
     context.identity.update({"zone": "b"}, None)
     assert context.identity.wanted.metadata == {"zone": "b", LEVEL_KEY: str(PROTOCOL_LEVEL)}

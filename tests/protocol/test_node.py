@@ -14,12 +14,13 @@ from rapid.consensus.statements import Accept, Rank, Vote
 from rapid.detection.alert import Alert, Status
 from rapid.errors import StateError
 from rapid.overlay.cut import Cut, CutDigest, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.messages import Cuts, Decided, GossipBatch, Leaving, Message, Probe, ProbeAck
 from rapid.protocol.outputs import Evicted, Installed, JoinFailed, Left, QuorumLost
 from rapid.settings import Settings
 from tests.protocol.builders import new_node
 from tests.support.markers import SLOW
+from tests.support.node_ids import id_of
 from tests.support.processes import run_python
 
 from .harness import Net, agree, at, view
@@ -125,7 +126,7 @@ def test_a_late_leave_message_does_not_remove_the_next_process_at_the_address() 
     net = Net()
     nodes = net.form(3)
     configuration = view(nodes[0])
-    late = Leaving(at(2), NodeId(b"o" * 16), configuration.cluster_id, configuration.version)
+    late = Leaving(at(2), id_of("o"), configuration.cluster_id, configuration.version)
     nodes[0].receive(late, net.now)
     assert nodes[0].stats["rejected:leave_of_earlier_process"] == 1
     net.run(3.0)
@@ -303,7 +304,7 @@ def test_an_ack_without_a_probe_is_ignored() -> None:
     nodes = net.form(4)
     before = view(nodes[0]).version
     for observer in (nodes[0], nodes[1], nodes[3]):
-        observer.receive(ProbeAck(at(2), NodeId(b"z" * 16), 1 << 20, None, 0, 0), net.now)
+        observer.receive(ProbeAck(at(2), id_of("z"), 1 << 20, None, 0, 0), net.now)
         net.settle(observer)
     net.run(3.0)
     assert {view(node).version for node in nodes} == {before}
@@ -357,11 +358,11 @@ class TestBadInput:
         self.say(self.gossip(accepts=(accept,)), "implausible_rank")
 
     def test_an_inapplicable_proposal_is_rejected(self) -> None:
-        cut = Cut.of([Removal(at(77), NodeId(b"q" * 16))])
+        cut = Cut.of([Removal(at(77), id_of("q"))])
         self.say(self.gossip(proposals=(cut,)), "inapplicable_proposal")
 
     def test_an_inapplicable_decision_is_rejected(self) -> None:
-        cut = Cut.of([Removal(at(77), NodeId(b"q" * 16))])
+        cut = Cut.of([Removal(at(77), id_of("q"))])
         decided = Decided(self.peer, self.view.cluster_id, self.view.version, cut.digest, cut)
         self.say(decided, "contradicting_decision")
 

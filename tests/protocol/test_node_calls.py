@@ -14,7 +14,7 @@ from rapid.errors import SettingsError, StateError
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import PROTOCOL_LEVEL, ClusterId, Member, NodeId
+from rapid.overlay.member import PROTOCOL_LEVEL, ClusterId, Member
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     Admitted,
@@ -48,9 +48,10 @@ from tests.protocol.fakes import named
 from tests.protocol.harness import at, view
 from tests.protocol.process import Process, decide, founder, member_of, removal, state_of
 from tests.protocol.situations import joining, run
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
-OTHER = NodeId(b"other process   ")
+OTHER = id_of("other")
 
 
 # -- before the start
@@ -207,7 +208,7 @@ def test_a_node_that_has_ended_answers_probes_and_nothing_else() -> None:
     process = founder()
     process.node.leave(1.0)
     process.run(2.0)
-    process.hears(JoinRequest(at(1), NodeId(bytes(16)), PROTOCOL_VERSION, LAN.k, LAN.h, LAN.l), 3.0)
+    process.hears(JoinRequest(at(1), id_of(0), PROTOCOL_VERSION, LAN.k, LAN.h, LAN.l), 3.0)
     assert not any(isinstance(output, Reply) for output in process.node.drain())
     process.hears(Probe(at(1), process.node.node_id, 5, None, 0, 0), 3.0)
     (answer,) = process.node.drain()

@@ -6,17 +6,15 @@ import pytest
 
 from rapid import ClusterId, Endpoint, Member, NodeId
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_0_4, LEVEL_0_5, SENDER_KEY, SICK
+from rapid.overlay.member import SENDER_KEY, SICK
 from rapid.protocol.admission.reexamination import Reexamination
 from rapid.protocol.context import Context
 from rapid.protocol.observer_checks import ObserverChecks
 from rapid.protocol.options import NodeOptions
 
 
-def member(port, level=LEVEL_0_5, mark=None):
-    return Member(
-        Endpoint("10.0.0.1", port), NodeId.draw(Random(port), level), {SENDER_KEY: mark} if mark else {}
-    )
+def member(port, mark=None):
+    return Member(Endpoint("10.0.0.1", port), NodeId.draw(Random(port)), {SENDER_KEY: mark} if mark else {})
 
 
 @pytest.mark.parametrize(
@@ -24,13 +22,12 @@ def member(port, level=LEVEL_0_5, mark=None):
     [
         (member(1), True, member(2), True),
         (member(1), False, member(2), True),
-        (member(1), True, member(2, LEVEL_0_4), False),
         (member(1), True, member(2, mark="confirmed"), False),
         (member(1, mark="confirmed"), False, member(2), False),
         (member(1), True, member(2, mark=SICK), True),
     ],
 )
-def test_an_observer_differs_unless_it_cannot_say_or_only_sends(me, own, peer, differs):
+def test_an_observer_differs_unless_it_only_sends(me, own, peer, differs):
     mine, checks = (
         Configuration.of(ClusterId(bytes(16)), 1, [me, peer], 10),
         ObserverChecks(me.endpoint, own=own),

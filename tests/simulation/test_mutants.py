@@ -12,7 +12,7 @@ from functools import partial
 import pytest
 
 from rapid.detection.alert import Alert, Status
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.messages import GossipBatch, Leaving, NewClusterForced
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.settings import Settings
@@ -30,6 +30,7 @@ from tests.protocol.join import test_join_attempt
 from tests.protocol.recovery import test_force_new_cluster
 from tests.simulation.scenarios import coordinator_crash, expect_no_change, rack_loss, version
 from tests.support.markers import slow_for
+from tests.support.node_ids import id_of
 
 from . import mutants, tree_mutants, voting_mutants
 from .mutants import Mutant
@@ -123,7 +124,7 @@ def a_leave_comes_late() -> None:
     nodes = net.form(5)
     before = view(nodes[0])
     for node in nodes[:4]:
-        node.receive(Leaving(at(4), NodeId(b"o" * 16), before.cluster_id, before.version), net.now)
+        node.receive(Leaving(at(4), id_of("o"), before.cluster_id, before.version), net.now)
         net.settle(node)
     net.run(5.0)
     assert {view(node).version for node in nodes} == {before.version}, "a healthy member went"

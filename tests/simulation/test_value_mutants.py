@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from rapid.detection import proposal
-from rapid.overlay import configuration, levels
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues
 from rapid.overlay.configuration import Configuration
 from rapid.protocol.epoch.epoch import Epoch
@@ -67,13 +65,6 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, invariant):
         if problem is not None and invariant in problem and kind(seed).run().problem is None:
             return
     raise AssertionError(f"{mutant.__name__} survived {BUDGET} worlds")
-
-
-def test_a_cluster_with_values_that_admits_an_older_version_is_found(monkeypatch):
-    for module in (configuration, levels, proposal):
-        monkeypatch.setattr(module, "LEVEL_AGREED_VALUES", 2)
-    with pytest.raises(InvariantViolation, match="does not know them"):
-        rules.test_an_older_version_never_shares_a_view_with_values(3.0)
 
 
 def test_writes_that_do_not_yield_to_alerts_are_found(monkeypatch):

@@ -6,10 +6,9 @@ import asyncio
 
 import pytest
 
-from rapid._member.runtime import member_run
 from rapid._member.transport.calls import Calls
 from rapid.errors import NotExecuted
-from rapid.overlay.member import LEVEL_0_3, LEVEL_KEY, METADATA_LIMIT, NodeId
+from rapid.overlay.member import LEVEL_KEY, METADATA_LIMIT
 from rapid.testing import virtual
 from tests.features.locking.stage import Stage
 
@@ -64,33 +63,12 @@ async def test_the_locks_of_an_unreachable_member_end_with_its_offer(network, de
     stage.check()
 
 
-@pytest.mark.parametrize("went_back", [False, True])
-@virtual
-async def test_a_member_that_may_run_an_earlier_release_is_waited_for(network, deaf, monkeypatch, went_back):
-    stage = Stage(network)
-    first, _, a = await stage.start(3, durable=went_back)
-    with monkeypatch.context() as patch:
-        if went_back:  # its node id is that of a later release, and only its metadata differ
-            patch.setattr(member_run, "state_level", lambda metadata: metadata)
-        else:
-            draw = NodeId.draw
-            patch.setattr(NodeId, "draw", lambda rng, level, durable: draw(rng, LEVEL_0_3))
-            patch.setattr("rapid.overlay.marks.add_level", lambda member, level: member)
-        deaf.append(await network.add(durable=went_back))
-    await network.spawn(first, first.leave())
-    waiter = stage.request(a)
-    await asyncio.sleep(5)
-    assert waiter.held is None
-    deaf.clear()
-    await stage.granted(waiter, within=1)
-
-
 @virtual
 async def test_the_level_of_a_durable_member_takes_nothing_from_its_metadata(network):
     full = {"k": "v" * (METADATA_LIMIT - 1)}
     a, b = await network.start(2, durable=True)
     assert a.view.member(b.endpoint).metadata == {}
-    assert LEVEL_KEY in a.lease_client._configuration.member(b.endpoint).metadata
+    assert LEVEL_KEY in a._run.member.configuration.member(b.endpoint).metadata
     await network.spawn(b, b.update(metadata=full))
     c = await network.add(durable=True, metadata=full)
     assert c.view.member(b.endpoint).metadata == c.view.member(c.endpoint).metadata == full

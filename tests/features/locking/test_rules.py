@@ -15,9 +15,7 @@ from rapid._features.locking import claims, grantor, route, service, table
 from rapid._features.locking.offer import LockOffer
 from rapid._features.work.guard import Guard
 from rapid._features.work.supervisor import Supervisor
-from rapid._member.runtime import member_run
 from rapid._member.runtime.services import relay
-from rapid.overlay.member import LEVEL_0_3, NodeId, level_of
 from rapid.protocol.membership import Membership
 from rapid.testing import VirtualNetwork
 from tests.features.locking.stage import Stage
@@ -237,19 +235,6 @@ async def the_block_of_the_grantor_ends_under_a_slow_holder(stage, patch):
     await a_block_ends_under_a_slow_holder(stage, patch, grants=True)
 
 
-async def a_holder_runs_an_earlier_release(stage, patch):
-    plant(NodeId, "draw", lambda real: lambda rng, *_, **options: real(rng, LEVEL_0_3, **options))(patch)
-    patch.setattr("rapid.overlay.marks.add_level", lambda member, level: member)
-    patch.setattr(LockOffer, "_announce", announce_nothing)
-    await a_block_ends_under_a_slow_holder(stage, patch)
-
-
-async def a_durable_holder_has_gone_back_to_an_earlier_release(stage, patch):
-    patch.setattr(member_run, "state_level", lambda metadata: metadata)
-    patch.setattr(LockOffer, "_announce", announce_nothing)
-    await a_block_ends_under_a_slow_holder(stage, patch, durable=True)
-
-
 async def a_block_is_entered_while_the_last_offer_is_withdrawn(stage, patch):
     _, a, b = await stage.start(3)
 
@@ -292,10 +277,8 @@ async def the_next_grantor_does_not_know_that_a_block_is_back(stage, patch):
         await asyncio.sleep(2)
     await asyncio.sleep(12)  # the successor's lease on this view outlasts its wait
     slow.append(a.lease_client)
-    known = a.lease_client._configuration
     stage.network.spawn(b, stage.app(b))
     await asyncio.sleep(1)
-    a.lease_client._configuration = known
     stage.request(b)
     await asyncio.sleep(3)
     await stage.acquire(c)
@@ -501,10 +484,6 @@ RULES = {
         plant(LockOffer, "_is_announced_in", lambda _: lambda *_: True)),
     "session-offer": (the_next_grantor_does_not_know_that_a_block_is_back, 30, TWO,
         plant(Claims, "follow", answer_any_session)),
-    "takeover-level": (a_holder_runs_an_earlier_release, 2, TWO,
-        plant(grantor, "is_known_to_speak", lambda _: lambda *_: True)),
-    "takeover-durable": (a_durable_holder_has_gone_back_to_an_earlier_release, 2, TWO,
-        plant(grantor, "is_known_to_speak", lambda _: lambda member, level: level_of(member) >= level)),
     "withdraw": (requests_are_given_up, 2, STUCK, plant(Claims, "release", hide_withdrawals)),
     "withdraw-lease": (a_member_without_a_lease_gives_a_request_up, 2, STUCK,
         plant(Grantor, "_call", tell_in_each_poll)),

@@ -14,13 +14,14 @@ import rapid
 from rapid import Cluster, Endpoint, Member, Settings, ViewChange
 from rapid._member.runtime.member_run import MemberRun
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, NodeId
+from rapid.overlay.member import ClusterId
 from rapid.proto.codec import Encoder
 from rapid.proto.frames import FrameWriter
 from rapid.protocol.messages import GossipBatch, Message, Probe, Snapshot
 from tests.support.internals import run_of
 from tests.support.joining import fail_to_join
 from tests.support.markers import SLOW
+from tests.support.node_ids import id_of
 from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
@@ -370,7 +371,7 @@ async def test_a_core_that_fails_fails_the_member_visibly(monkeypatch: pytest.Mo
             "rapid.protocol.node.Node.receive", lambda self, message, now, reply_to=None: 1 // 0
         )
         async with _Stranger(cluster.endpoint) as speak:
-            await speak(Probe(STRANGER, NodeId(b"n" * 16), 1, None, 0, 0))
+            await speak(Probe(STRANGER, id_of("n"), 1, None, 0, 0))
             with pytest.raises(rapid.StateError, match="ZeroDivisionError"):
                 await anext(changes)
         await cluster.leave()
@@ -411,7 +412,7 @@ class _Stranger:
 
 
 async def test_a_large_message_that_nobody_asked_for_is_not_read() -> None:
-    crowd = [Member(Endpoint(f"host-{n}", 7400), NodeId(b"n" * 16)) for n in range(3000)]
+    crowd = [Member(Endpoint(f"host-{n}", 7400), id_of("n")) for n in range(3000)]
     theirs = Configuration.of(ClusterId(b"x" * 16), 9, crowd, 10)
     async with Cluster(ANY) as cluster:
         before = cluster.view

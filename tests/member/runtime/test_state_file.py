@@ -23,16 +23,17 @@ from rapid.consensus.statements import FAST, NO_RANK, Rank
 from rapid.errors import StateFileError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import Decided, Snapshot
 from tests.proto.strategies import ANY, messages
+from tests.support.node_ids import id_of
 from tests.support.processes import run_python, started
 
 ME = Endpoint("10.0.0.1", 7400)
 K = 3
 CLUSTER = ClusterId(bytes(16))
-MEMBERS = [Member(Endpoint(f"10.0.0.{n}", 7400), NodeId(bytes([n] * 16)), {"n": str(n)}) for n in (1, 2, 3)]
+MEMBERS = [Member(Endpoint(f"10.0.0.{n}", 7400), id_of(n), {"n": str(n)}) for n in (1, 2, 3)]
 CUT = Cut.of([Removal(MEMBERS[1].endpoint, MEMBERS[1].node_id)])
 STATE = DurableState(
     MEMBERS[0], Configuration.of(CLUSTER, 7, MEMBERS, K), (), Rank(2, 1), (FAST, CUT.digest), CUT

@@ -34,12 +34,13 @@ from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.fakes import CLUSTER, named
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
 JOINER, OTHER = named(1), named(2)
 TOKEN = "connection"
 """Of a joiner whose request came on a connection that waits for the answer."""
-AGAIN = Member(JOINER.endpoint, NodeId(b"a" * 16))
+AGAIN = Member(JOINER.endpoint, id_of("a"))
 """A later process at the joiner's address."""
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_6, LEVEL_0_7, ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.bulk_join import AT_ONCE, BulkJoin
 from rapid.protocol.admission.cohort import FANOUT
 from rapid.protocol.admission.crowd import CROWD
@@ -19,12 +19,13 @@ from rapid.protocol.messages import Joiners, JoinReply, JoinStatus, ObserveReque
 from rapid.protocol.outputs import Reply, Send
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
+from tests.support.node_ids import id_of
 
 from .joiners import joiner, request
 
 ME, CLUSTER = Endpoint("seed", 1), ClusterId(b"c" * 16)
 FIRST, LAST = (Member(Endpoint(host, 1), NodeId.draw(Random(host))) for host in "za")  # in ring order
-OLD = Member(Endpoint("old", 1), NodeId(bytes(16)))
+OLD = Member(Endpoint("old", 1), id_of(0))
 MANY = CROWD + 1
 
 
@@ -187,14 +188,13 @@ def test_a_member_is_not_assigned_wards_by_the_collector():
     assert (process.probed(), process.bulk.due) == ([], inf)
 
 
-@pytest.mark.parametrize(("level", "announces"), [(LEVEL_0_6, False), (LEVEL_0_7, True)])
-def test_a_seed_announces_each_joiner_once_to_a_collector_that_knows_of_that(level, announces):
-    process = Process(replace(FIRST, node_id=NodeId.draw(Random(0), level)), crowd=MANY)
+def test_a_seed_announces_each_joiner_once_to_the_collector():
+    process = Process(FIRST, crowd=MANY)
     for number in 0, 1, 0:
         process.enlist(joiner(number))
     process.run(1.2)
     announcement = Send(FIRST.endpoint, Joiners(ME, CLUSTER, 7, (joiner(0), joiner(1))))
-    assert process.sent(Joiners) == [announcement] * announces
+    assert process.sent(Joiners) == [announcement]
 
 
 def test_the_collector_waits_for_the_joiners_of_a_seed_that_is_joining_too():

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rapid.errors import SettingsError
-from rapid.overlay.member import CLUSTER_NAME_LIMIT, ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import CLUSTER_NAME_LIMIT, ClusterId, Endpoint, Member
 from rapid.protocol.admission.cluster_name import answer
 from rapid.protocol.context import ANY_NODE
 from rapid.protocol.messages import (
@@ -29,8 +29,9 @@ from rapid.simulation.size import state_size
 from tests.protocol.builders import new_node
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
+from tests.support.node_ids import id_of
 
-STRANGER = NodeId(b"s" * 16)
+STRANGER = id_of("s")
 ELSEWHERE = ClusterId(b"x" * 16)
 OTHER_NAME = "this process has the cluster name 'jobs', and the seed has 'cache'"
 
@@ -255,7 +256,7 @@ def test_clusters_of_two_names_form_side_by_side_in_one_world() -> None:
 
 
 def test_a_process_of_another_name_learns_who_answers_and_nothing_of_the_cluster() -> None:
-    mine, theirs = NodeId(b"m" * 16), NodeId(b"t" * 16)
+    mine, theirs = id_of("m"), id_of("t")
     probe = Probe(at(1), mine, 4, None, 0, 0, cluster_name="bank")
     request = JoinRequest(at(1), theirs, 1, 10, 9, 3, attempt=5, cluster_name="bank")
     detail = "its cluster name is 'bank', this cluster's is 'shop'"

@@ -33,6 +33,7 @@ from rapid.protocol.messages import (
 from rapid.protocol.outputs import HealthCheckRequest, Notify, Rejected, Reply, Send
 from tests.protocol.fakes import CLUSTER, named
 from tests.protocol.harness import Net, at, view
+from tests.support.node_ids import id_of
 
 from . import joiners
 from .observer import AGAIN, JOINER, LAN, OTHER, TOKEN, Observer
@@ -392,7 +393,7 @@ def test_a_join_from_a_members_address_has_that_member_probed_soon() -> None:
     assert net.until(lambda: bool(probes))
     net.run(2 * settings.probe_retry)
     asked = net.now
-    request = JoinRequest(subject, NodeId(b"r" * 16), PROTOCOL_VERSION, settings.k, settings.h, settings.l)
+    request = JoinRequest(subject, id_of("r"), PROTOCOL_VERSION, settings.k, settings.h, settings.l)
     node.receive(request, net.now)
     [reply] = node.drain()
     assert isinstance(reply, Send)

@@ -5,14 +5,15 @@ from __future__ import annotations
 import pytest
 
 from rapid.overlay import memory_size
-from rapid.overlay.member import Member, NodeId
+from rapid.overlay.member import Member
 from rapid.protocol.admission import join_relay
 from rapid.protocol.admission.join_relay import JoinRelay, RelayedJoiner
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 
 def relayed(number: int, version: int = 1, life: int = 0) -> RelayedJoiner:
-    return RelayedJoiner(Member(at(number), NodeId(bytes(15) + bytes([life]))), version, f"way to {number}")
+    return RelayedJoiner(Member(at(number), id_of(life)), version, f"way to {number}")
 
 
 def test_relayed_joiners_are_released_with_the_next_epoch_in_order_of_arrival() -> None:

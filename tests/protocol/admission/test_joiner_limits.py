@@ -18,7 +18,7 @@ from rapid.detection.subject_reports import ring_bits
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.admission import join_handler, join_relay, joiner_probes
 from rapid.protocol.admission.join_relay import JoinRelay, RelayedJoiner
 from rapid.protocol.admission.joiner_probes import JoinerProbes, ProbeJoiner, Step, Unreachable, Verified
@@ -30,6 +30,7 @@ from rapid.settings import Settings
 from rapid.simulation import World
 from tests.protocol.fakes import CLUSTER, epoch_of, named, say, up
 from tests.protocol.harness import Net, agree, at, view
+from tests.support.node_ids import id_of
 
 
 def test_reports_of_joiners_are_accepted_up_to_a_memory_limit() -> None:
@@ -147,7 +148,7 @@ def test_a_new_epoch_starts_with_the_whole_memory_limit() -> None:
 
 def test_many_processes_at_one_address_cause_few_probes() -> None:
     door = Door()
-    processes = [Member(at(9), NodeId(number.to_bytes(16, "big"))) for number in range(1000)]
+    processes = [Member(at(9), id_of(number)) for number in range(1000)]
     for life in processes:
         assert door.knock(life, 0.0)
     assert (len(door.admission), door.probed) == (1, processes[:1])
@@ -163,9 +164,9 @@ def test_many_processes_at_one_address_cause_few_probes() -> None:
 def test_a_joiner_with_more_metadata_replaces_an_earlier_one_only_within_the_limit() -> None:
     door = Door(room=2 * memory_size.JOINER)
     assert door.knock(named(1), 0.0)
-    grown = Member(named(1).endpoint, NodeId(b"g" * 16), {"role": "x" * 4096})
+    grown = Member(named(1).endpoint, id_of("g"), {"role": "x" * 4096})
     assert not door.knock(grown, 0.0)
-    assert door.knock(Member(named(1).endpoint, NodeId(b"g" * 16), {"role": "x"}), 0.0)
+    assert door.knock(Member(named(1).endpoint, id_of("g"), {"role": "x"}), 0.0)
 
 
 def test_ten_thousand_joiners_are_observed_in_time_that_grows_with_their_number(

@@ -9,7 +9,7 @@ import pytest
 
 from rapid.detection.alert import AlertReason
 from rapid.overlay import memory_size
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.admission import joiner_probes
 from rapid.protocol.admission.joiner_probes import (
     ATTEMPTS,
@@ -24,11 +24,12 @@ from rapid.protocol.admission.joiner_probes import (
 from rapid.settings import Settings
 from tests.protocol.fakes import named
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
 RETRY = LAN.probe_timeout / 2
 JOINER, OTHER = named(1), named(2)
-AGAIN = Member(JOINER.endpoint, NodeId(b"a" * 16))
+AGAIN = Member(JOINER.endpoint, id_of("a"))
 """A later process at the first one's address."""
 
 
@@ -410,13 +411,11 @@ def test_the_memory_limit_covers_all_waiting_joiners_until_they_are_given_up() -
     for _ in range(3):
         assert door.admit(JOINER)
         assert door.admit(big), "it takes the earlier one's place"
-        assert not door.admit(
-            Member(big.endpoint, NodeId(b"b" * 16), {"four": "x" * (memory_size.JOINER + 5)})
-        )
+        assert not door.admit(Member(big.endpoint, id_of("b"), {"four": "x" * (memory_size.JOINER + 5)}))
         assert door.admit(OTHER)
         assert not door.admit(named(3))
         assert door.admit(big), "it is there already"
         door.admission.take(inf, 0.0)
-    assert door.admit(Member(at(5), NodeId(b"c" * 16), {"four": "x" * (memory_size.JOINER + 4)}))
+    assert door.admit(Member(at(5), id_of("c"), {"four": "x" * (memory_size.JOINER + 4)}))
     door.give_up()
-    assert door.admit(Member(at(5), NodeId(b"c" * 16), {"four": "x" * (memory_size.JOINER + 4)}))
+    assert door.admit(Member(at(5), id_of("c"), {"four": "x" * (memory_size.JOINER + 4)}))

@@ -12,13 +12,14 @@ from functools import partial
 
 from rapid.consensus.statements import FAST, Rank
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.messages import Decided, GossipBatch, Message
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork, without_votes
 from tests.simulation.scenarios import coordinator_crash
+from tests.support.node_ids import id_of
 
 SECOND = Rank(2, 0)
 """The first member of ring 0 coordinates the first classic round."""
@@ -32,7 +33,7 @@ class Vote:
         self.view = view(self.stage.form(5)[0])
         self.nodes = [self.stage.nodes[endpoint] for endpoint in self.view.endpoints]
         one, other = addresses or (51, 52)
-        joiners = [Member(at(one), NodeId(b"1" * 16)), Member(at(other), NodeId(b"2" * 16))]
+        joiners = [Member(at(one), id_of("1")), Member(at(other), id_of("2"))]
         self.low, self.high = sorted(joiners, key=lambda joiner: Cut.of(joined=[joiner]).digest)
         self.stage.run(3.0)
 

@@ -10,7 +10,7 @@ from rapid.consensus.statements import FAST, NO_RANK, Accept, Prepare, Promise, 
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     ConfigurationRequest,
@@ -31,13 +31,14 @@ from rapid.protocol.node import Node
 from rapid.protocol.outputs import Notify, Output, Rejected, Reply
 from rapid.simulation.size import state_size
 from tests.protocol.harness import Net, agree, at, view
+from tests.support.node_ids import id_of
 
 SIZE = 30
 PEER, OTHER, NOBODY, OUTSIDE = at(1), at(2), at(77), at(88)
 DIGEST = CutDigest(b"d" * 16)
-STRANGER = Member(OUTSIDE, NodeId(b"s" * 16))
+STRANGER = Member(OUTSIDE, id_of("s"))
 ELSEWHERE = ClusterId(b"x" * 16)
-WRONG = NodeId(b"w" * 16)
+WRONG = id_of("w")
 
 
 @pytest.fixture(scope="module")

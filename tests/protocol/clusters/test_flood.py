@@ -14,7 +14,7 @@ from rapid.detection.tally import JOINERS_LIMIT
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.admission import crowd, join_handler
 from rapid.protocol.admission.joiner_probes import JoinerProbes
 from rapid.protocol.epoch import agreement, epoch
@@ -40,10 +40,11 @@ from rapid.protocol.node import Node
 from rapid.simulation.size import state_size
 from tests.protocol.fakes import named, up
 from tests.protocol.harness import Net, agree, at, view
+from tests.support.node_ids import id_of
 
 SIZE = 6
 LIAR = at(1)
-WRONG = NodeId(b"w" * 16)
+WRONG = id_of("w")
 ELSEWHERE = ClusterId(b"x" * 16)
 ALERTS = 64
 """Invented joiners in one message."""

@@ -21,16 +21,17 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.detection.failure_detector import WindowedDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.settings import Settings
 from rapid.simulation import Flap, Link, World
+from tests.support.node_ids import id_of
 
 K, H, L = 10, 9, 3
 A, B = CutDigest(b"a" * 16), CutDigest(b"b" * 16)
 
 
 def member(number: int) -> Member:
-    return Member(Endpoint("10.0.0.1", 7000 + number), NodeId(number.to_bytes(16, "big")))
+    return Member(Endpoint("10.0.0.1", 7000 + number), id_of(number))
 
 
 def configuration(size: int) -> Configuration:

@@ -6,13 +6,14 @@ from math import inf
 
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import Member, NodeId
+from rapid.overlay.member import Member
 from rapid.protocol.epoch.alert_batch import SERIES, AlertBatch
 from rapid.settings import Settings
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 SETTINGS = Settings(batch_idle_window=0.1, batch_max_delay=0.5, join_idle_window=0.02)
-GONE, JOINER = Member(at(1), NodeId(b"g" * 16)), Member(at(2), NodeId(b"j" * 16))
+GONE, JOINER = Member(at(1), id_of("g")), Member(at(2), id_of("j"))
 DOWN, UP = Alert(at(0), GONE, Status.DOWN, 1), Alert(at(0), JOINER, Status.UP, 1)
 
 

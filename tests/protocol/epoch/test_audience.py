@@ -26,6 +26,7 @@ from rapid.protocol.epoch.audience import (
 )
 from rapid.settings import Settings
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 MESH = 21
 """Up to so many voters gossip with all others."""
@@ -34,10 +35,7 @@ MESH = 21
 def members(size: int, voters: int | None = None) -> Configuration:
     """The first ``voters`` vote."""
     voting = size if voters is None else voters
-    each = [
-        Member(at(number), NodeId(number.to_bytes(16, "big")), votes=number < voting)
-        for number in range(size)
-    ]
+    each = [Member(at(number), id_of(number), votes=number < voting) for number in range(size)]
     return Configuration.of(ClusterId(b"c" * 16), 1, each, 10)
 
 
@@ -128,7 +126,7 @@ def large(size: int, *, old: bool = False) -> Configuration:
     """Three vote. With ``old``, the last member is of the first release."""
     each = [Member(at(number), NodeId.draw(Random(number)), votes=number < 3) for number in range(size)]
     if old:
-        each[-1] = Member(at(size - 1), NodeId(bytes(16)), votes=False)
+        each[-1] = Member(at(size - 1), id_of(0), votes=False)
     return Configuration.of(ClusterId(b"c" * 16), 1, each, 10)
 
 

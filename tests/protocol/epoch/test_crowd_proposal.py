@@ -6,9 +6,8 @@ from random import Random
 import pytest
 
 from rapid._member.runtime.journal import Journal
-from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_6, Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.epoch.epoch import Epoch
 from tests.protocol.epoch.test_convergecast import ALL_RINGS, ROOT, VIEW, Proband, down
@@ -16,18 +15,13 @@ from tests.virtual.availability.membership import form
 from tests.virtual.availability.realism import deliver_in_pieces
 
 JOINERS = [Member(Endpoint("joiner", port), NodeId.draw(Random(1000 + port))) for port in range(CROWD + 1)]
-OLDER = Member(VIEW.endpoints[-1], NodeId.draw(Random(0), LEVEL_0_6))
-MIXED = Configuration.of(VIEW.cluster_id, VIEW.version, [*VIEW.members[:-1], OLDER], VIEW.k)
 
 
-@pytest.mark.parametrize(
-    ("view", "joiners", "alerts"),
-    [(VIEW, JOINERS, 0), (VIEW, JOINERS[1:], CROWD), (MIXED, JOINERS, CROWD + 1)],
-)
-def test_a_member_gets_the_alerts_that_it_needs_for_its_vote(view, joiners, alerts):
+@pytest.mark.parametrize(("joiners", "alerts"), [(JOINERS, 0), (JOINERS[1:], CROWD)])
+def test_a_member_gets_the_alerts_that_it_needs_for_its_vote(joiners, alerts):
     root, member, uninformed = probands = Proband(ROOT), Proband(), Proband()
     for one in probands:
-        one.epoch = Epoch(one.context, view, 0.0)
+        one.epoch = Epoch(one.context, VIEW, 0.0)
     root.epoch.admit(joiners, 1.0)
     (_, _, batch), *_ = root.run(1.1)
     assert len(batch.alerts) == alerts

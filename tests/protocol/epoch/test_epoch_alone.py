@@ -16,7 +16,7 @@ from rapid.detection.subject_reports import ring_bits
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.epoch import epoch as module
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.epoch.proposer import CROWDED_AFTER, VOTER_WAIT
@@ -26,29 +26,22 @@ from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.fakes import named
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
 ALL = (1 << LAN.k) - 1
 """On all rings."""
 FEW = (1 << LAN.l) - 1
 """On just enough rings to wait for more."""
-OTHER = NodeId(b"other process   ")
-
-
-def node_id(number: int, level: int) -> NodeId:
-    """Return an id of this protocol level. The ids are in the order of the numbers."""
-    drawn = NodeId.draw(Random(0), level)
-    return NodeId(number.to_bytes(16, "big") if level == 1 else number.to_bytes(4, "big") + drawn[4:])
+OTHER = id_of("other")
 
 
 class Alone:
     """Member 0 of a cluster in which the first ``voters`` vote."""
 
-    def __init__(self, size: int = 10, voters: int | None = None, me: int = 0, level: int = 1) -> None:
+    def __init__(self, size: int = 10, voters: int | None = None, me: int = 0) -> None:
         voting = size if voters is None else voters
-        members = [
-            Member(at(number), node_id(number, level), votes=number < voting) for number in range(size)
-        ]
+        members = [Member(at(number), id_of(number), votes=number < voting) for number in range(size)]
         self.view = Configuration.of(ClusterId(b"c" * 16), 7, members, LAN.k)
         self.context = new_context(at(me), LAN, Random(1), {})
         self.context.configuration = self.view

@@ -15,20 +15,21 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.detection.delays import Delays
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.epoch.gossip import COMPACTION, QUICK_BATCHES, Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
 from rapid.settings import Settings
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 CLUSTER = ClusterId(b"c" * 16)
 DIGEST = CutDigest(b"d" * 16)
-JOINER = Member(at(9), NodeId(b"j" * 16))
-VICTIM = Member(at(3), NodeId(b"v" * 16))
+JOINER = Member(at(9), id_of("j"))
+VICTIM = Member(at(3), id_of("v"))
 FACTS: list[GossipEntry] = [
     Alert(at(1), JOINER, Status.UP, 0b101),
     Alert(at(1), JOINER, Status.UP, 0b010),
-    Alert(at(2), Member(at(3), NodeId(b"m" * 16)), Status.LEAVING, 1),
+    Alert(at(2), Member(at(3), id_of("m")), Status.LEAVING, 1),
     Cut.of((), [JOINER]),
     Vote(FAST, DIGEST, 0b0110),
     Prepare(Rank(2, 1)),
@@ -193,7 +194,7 @@ def test_the_digest_is_the_same_in_all_releases() -> None:
         (Alert(at(1), JOINER, Status.UP, 1), Alert(at(1), VICTIM, Status.UP, 1)),
         (
             Alert(at(1), JOINER, Status.UP, 1),
-            Alert(at(1), Member(at(9), NodeId(b"k" * 16)), Status.UP, 1),
+            Alert(at(1), Member(at(9), id_of("k")), Status.UP, 1),
         ),
         (Alert(at(1), VICTIM, Status.DOWN, 1), Alert(at(1), VICTIM, Status.LEAVING, 1)),
         (Alert(at(1), VICTIM, Status.DOWN, 1), Alert(at(1), VICTIM, Status.DOWN, 2)),
@@ -479,7 +480,7 @@ def test_a_report_superseded_on_one_ring_is_sent_alone_without_that() -> None:
 
 
 def test_a_superseded_report_leaves_those_of_other_members() -> None:
-    other = Alert(at(2), Member(at(9), NodeId(bytes(16))), Status.DOWN, 0b11)
+    other = Alert(at(2), Member(at(9), id_of(0)), Status.DOWN, 0b11)
     [(_, facts)] = Log(at(1)).learn(other, *REPORTS).flush()
     assert facts.alerts == (other, REPORTS[2])
 
@@ -515,7 +516,7 @@ def test_the_log_does_not_grow_with_superseded_reports() -> None:
 @pytest.mark.parametrize("order", list(permutations(range(4))))
 def test_the_order_of_a_report_its_withdrawal_and_a_departure_does_not_matter(order: tuple[int, ...]) -> None:
     """A member that leaves after it was reported, or is reported after it said that it leaves."""
-    view = Configuration.of(CLUSTER, 1, [Member(at(n), NodeId(bytes([n]) * 16)) for n in range(4)], 10)
+    view = Configuration.of(CLUSTER, 1, [Member(at(n), id_of(n)) for n in range(4)], 10)
     subject = view.members[0]
     observer = view.observers(subject.endpoint)[0]
     leaving = Alert(observer, subject, Status.LEAVING, 1)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 
 from rapid.detection.alert import REVISION_LIMIT, Alert, AlertReason, Status
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.epoch.own_reports import OwnReports
+from tests.support.node_ids import id_of
 
 ME = Endpoint("10.0.0.1", 7000)
-OTHER = Member(Endpoint("10.0.0.2", 7000), NodeId(bytes(16)))
-JOINER = Member(Endpoint("10.0.0.3", 7000), NodeId(b"j" * 16), {"role": "cache"})
+OTHER = Member(Endpoint("10.0.0.2", 7000), id_of(0))
+JOINER = Member(Endpoint("10.0.0.3", 7000), id_of("j"), {"role": "cache"})
 
 
 def down(own: OwnReports, rings: int, now: float) -> tuple[int, int] | None:
@@ -92,7 +93,7 @@ def test_rings_reported_down_include_leavers_and_not_joiners() -> None:
 
 def test_the_next_epoch_repeats_reports_and_objections_with_their_age() -> None:
     before, own = OwnReports(ME), OwnReports(ME)
-    third = Member(Endpoint("10.0.0.4", 7000), NodeId(b"t" * 16))
+    third = Member(Endpoint("10.0.0.4", 7000), id_of("t"))
     down(before, 0b10, 5.0)
     before.withdraw(JOINER, objected=0b100)
     before.adopt(Alert(ME, third, Status.DOWN, 0b1000), 0b1000)

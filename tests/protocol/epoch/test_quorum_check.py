@@ -11,16 +11,17 @@ import pytest
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.epoch.quorum_check import MOST_POSTPONEMENTS, QuorumCheck
 from rapid.settings import Settings
 from tests.detection.monitor_harness import queue_up
 from tests.protocol.builders import configuration, new_context
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
 TIMEOUT = LAN.quorum_timeout
-OTHER = NodeId(b"other process   ")
+OTHER = id_of("other")
 
 
 class Checked:

@@ -10,7 +10,7 @@ import pytest
 from rapid.detection.alert import Status
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.epoch.audience import ATTEMPTS_PER_TIMEOUT
 from rapid.protocol.epoch.random_sync import RandomSync
 from rapid.protocol.messages import GossipBatch, Message
@@ -19,6 +19,7 @@ from rapid.settings import Settings
 from tests.protocol.fakes import epoch_of
 from tests.protocol.harness import Net, agree, at
 from tests.protocol.process import state_of
+from tests.support.node_ids import id_of
 
 SETTINGS = Settings(k=3, h=3, l=1, full_mesh_limit=1)
 
@@ -66,7 +67,7 @@ class Drawer:
     """A member that exchanges state with random ones of ten."""
 
     def __init__(self, size: int = 10) -> None:
-        members = [Member(Endpoint("10.0.0.1", port), NodeId(bytes(16))) for port in range(7400, 7400 + size)]
+        members = [Member(Endpoint("10.0.0.1", port), id_of(0)) for port in range(7400, 7400 + size)]
         configuration = Configuration.of(ClusterId(bytes(ClusterId.SIZE)), 1, members, SETTINGS.k)
         self.me, *self.others = configuration.endpoints
         self.sync = RandomSync(configuration, self.me, SETTINGS, Random(1))
@@ -216,7 +217,7 @@ def test_the_other_voters_are_a_majority_while_fewer_than_half_are_lost(
 )
 def test_a_crowd_without_votes_asks_its_few_voters_less_often(size, voters, me, pause) -> None:
     settings = Settings.lan(probe_interval=0.1, probe_timeout=0.05, probe_retry=0.05, quorum_timeout=3.0)
-    members = [Member(at(n), NodeId(n.to_bytes(16, "big")), votes=n < voters) for n in range(size)]
+    members = [Member(at(n), id_of(n), votes=n < voters) for n in range(size)]
     sync = RandomSync(Configuration.of(ClusterId(bytes(16)), 1, members, 3), at(me), settings, Random(1))
     sync.begin(0.0)
     assert sync.due == pytest.approx(pause or settings.quorum_timeout / ATTEMPTS_PER_TIMEOUT)

@@ -8,7 +8,6 @@ import pytest
 
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import LEVEL_0_7
 from rapid.protocol.epoch.departures import Departures
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Probe, ProbeAck
@@ -20,11 +19,10 @@ from tests.support.markers import SLOW
 READY = {"ready": "yes"}
 
 
-def start(size, *, voters=None, older=0, settings=None):
+def start(size, *, voters=None, settings=None):
     world = World(1, settings, trace_limit=0)
     for number in range(size):
-        level = LEVEL_0_7 if number < older else None
-        world.add(f"m{number}:7400", votes=number < (voters or size), level=level)
+        world.add(f"m{number}:7400", votes=number < (voters or size))
     world.start()
     world.expect_agreement(60.0)
     world.run(4.0)
@@ -68,12 +66,6 @@ def test_a_wave_costs_about_as_much_as_a_single_change(size):
     assert updates < 1.3
     assert leaves < 1.7
     assert not world.stats()["gossip_floods"]
-
-
-def test_a_mixed_cluster_asks_the_observers_at_a_higher_cost():
-    world = start(40, older=1)
-    assert count_messages(world, updated=world.newest.endpoints[:1])["UpdateRequest"] > 5
-    assert min(cost_of_waves(world)) > 2
 
 
 def test_many_voters_with_some_other_members_need_no_observers_either():

@@ -1,7 +1,6 @@
 """When one member offers its writes, and when a voter proposes writes and updates."""
 
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
@@ -9,14 +8,12 @@ from rapid.detection.alert import Alert, Status
 from rapid.overlay import memory_size
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_3
 from rapid.protocol.epoch import writes
 from rapid.protocol.epoch.proposer import ROUTINE_WAIT, VOTER_WAIT
 from tests.protocol.epoch.test_epoch_alone import ALL, LAN, Alone
 from tests.protocol.fakes import named
 from tests.protocol.harness import at
 
-member = partial(Alone, level=LEVEL_0_3)
 A, B, C = (Value(name, 1, b"1") for name in "abc")
 GATHER = VOTER_WAIT * LAN.gossip_interval
 QUIET = ROUTINE_WAIT * LAN.batch_idle_window
@@ -31,7 +28,7 @@ def proposes_at(alone, when):
 
 
 def test_writes_at_about_the_same_time_share_a_cut_and_are_passed_on():
-    alone = member(5)
+    alone = Alone(5)
     assert alone.epoch.due == float("inf"), "an idle epoch does not wake"
     alone.hears(1.0, writes=(A,))
     alone.hears(1.0 + GATHER / 2, writes=(A, B))
@@ -43,7 +40,7 @@ def test_writes_at_about_the_same_time_share_a_cut_and_are_passed_on():
 
 @pytest.mark.parametrize("asked_at", [None, 0.0, 5.0])
 def test_own_writes_wait_for_the_alerts_that_the_view_change_has_discarded(asked_at):
-    alone = member(1)
+    alone = Alone(1)
     alone.context.writes.add(A, None)
     if asked_at is None:
         alone.enter_next_epoch(0.0)
@@ -53,7 +50,7 @@ def test_own_writes_wait_for_the_alerts_that_the_view_change_has_discarded(asked
 
 
 def test_a_voter_offers_a_write_once():
-    alone = member(5)
+    alone = Alone(5)
     alone.context.writes.add(A, None)
     alone.epoch.offer_writes(1.0)
     alone.run(5.0)
@@ -63,7 +60,7 @@ def test_a_voter_offers_a_write_once():
 
 
 def test_a_non_voter_resends_a_write_to_each_voter_in_turn_and_backs_off_after_each_round():
-    alone = member(10, voters=2, me=9)
+    alone = Alone(10, voters=2, me=9)
     alone.context.writes.add(A, None)
     alone.epoch.offer_writes(1.0)
     alone.run(1.5)
@@ -88,7 +85,7 @@ def test_a_non_voter_resends_a_write_to_each_voter_in_turn_and_backs_off_after_e
 
 def test_stale_writes_are_rejected_and_only_those_of_others_are_dropped_for_lack_of_room(monkeypatch):
     monkeypatch.setattr(writes, "WRITES_ROOM", 2 * memory_size.of_value(A))
-    alone, mine = member(5), Value("m", 1, b"1")
+    alone, mine = Alone(5), Value("m", 1, b"1")
     alone.hears(writes=(Value("a", 2, b""), Value("b", 2, b""), A, B, C, C))
     assert (alone.stats["rejected:inapplicable_write"], alone.stats["dropped:write"]) == (2, 2)
     alone.context.writes.add(mine, None)
@@ -100,7 +97,7 @@ def test_stale_writes_are_rejected_and_only_those_of_others_are_dropped_for_lack
 
 
 def blocked(**options):
-    alone = member(**options)
+    alone = Alone(**options)
     alone.hears(0.0, alerts=(alone.down(3, ALL >> 5),))
     return alone
 
@@ -111,7 +108,7 @@ def update(alone, number=2):
 
 @pytest.mark.parametrize("lag", [0.0, 0.01])
 def test_a_write_or_an_update_passes_when_alerts_have_stopped(lag):
-    for change in ({"writes": (A,)}, {"alerts": (update(member()),)}):
+    for change in ({"writes": (A,)}, {"alerts": (update(Alone()),)}):
         alone = blocked()
         alone.context.delays.on_timer(0.5 - lag, 0.5)
         delay = alone.context.delays.gossip_pause(0.5)
@@ -152,7 +149,7 @@ def test_a_failure_alone_hurries_nothing():
 
 
 def test_in_a_large_cluster_a_member_leaves_the_hurried_cut_to_the_root_at_first():
-    alone = member(60, me=9)
+    alone = Alone(60, me=9)
     alone.hears(0.0, alerts=(alone.down(3, ALL >> 5), update(alone)), collected=True)
     alone.run(QUIET + LAN.fast_round_timeout - 0.01)
     assert not alone.epoch.detector.routine.is_hurried
@@ -162,7 +159,7 @@ def test_in_a_large_cluster_a_member_leaves_the_hurried_cut_to_the_root_at_first
 
 
 def test_two_members_wait_for_each_others_writes_too():
-    alone = member(2)
+    alone = Alone(2)
     alone.hears(1.0, writes=(A,))
     assert proposes_at(alone, 1.0 + GATHER) == Cut.of(writes=[A])
 
@@ -170,7 +167,7 @@ def test_two_members_wait_for_each_others_writes_too():
 def test_non_voters_begin_to_resend_at_different_voters():
     first = set()
     for me in range(3, 10):
-        alone = member(10, voters=3, me=me)
+        alone = Alone(10, voters=3, me=me)
         alone.context.writes.add(A, None)
         alone.epoch.offer_writes(1.0)
         alone.run(1.0 + LAN.join_attempt_timeout)

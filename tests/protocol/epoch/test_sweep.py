@@ -10,12 +10,13 @@ import pytest
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.epoch.sweep import ROUNDS, Sweep
 from rapid.protocol.messages import Message, Probe
 from rapid.settings import Settings
 from rapid.simulation import ANY, Link, World
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
 
@@ -62,10 +63,7 @@ class Sweeper:
     """Member 0 of ten, of which the first ``voters`` vote, and what its sweep asks for."""
 
     def __init__(self, voters: int = 5) -> None:
-        members = [
-            Member(at(number), NodeId(number.to_bytes(16, "big")), votes=number < voters)
-            for number in range(10)
-        ]
+        members = [Member(at(number), id_of(number), votes=number < voters) for number in range(10)]
         self.view = Configuration.of(ClusterId(b"c" * 16), 1, members, LAN.k)
         self.detector = CutDetector(self.view, LAN.h, LAN.l)
         self.sweep = Sweep(self.view, at(0), LAN)

@@ -18,6 +18,7 @@ from rapid.protocol.outputs import Event, Installed
 from rapid.simulation import ANY, Link, Uniform, World
 from tests.protocol.harness import at
 from tests.protocol.joiner_harness import HERE, LAN, JoinerHarness, saying
+from tests.support.node_ids import id_of
 
 PATIENCE = 3 * LAN.join_attempt_timeout
 """How long one follows another."""
@@ -166,7 +167,7 @@ def among(*seeds: int, me: int = 0, expected: int = 3) -> JoinerHarness:
 
 
 def wanting_in(number: int, *, candidate: bool = True) -> JoinRequest:
-    node_id = NodeId(number.to_bytes(16, "big"))
+    node_id = id_of(number)
     return JoinRequest(at(number), node_id, PROTOCOL_VERSION, LAN.k, LAN.h, LAN.l, None, 1, candidate)
 
 
@@ -185,7 +186,7 @@ def test_a_process_is_not_a_candidate_while_a_lower_seed_asks_it() -> None:
     for number in (0, 2):
         joiner.seeds[at(number)] = saying(JoinStatus.NOT_A_MEMBER, at(number))
     for _ in range(5):
-        joiner.joining.on_requested(JoinRequest(at(0), NodeId(b"s" * 16), 1, 10, 9, 3), joiner.now)
+        joiner.joining.on_requested(JoinRequest(at(0), id_of("s"), 1, 10, 9, 3), joiner.now)
         joiner.run(1.0)
     assert not any(request.candidate for request in joiner.join_requests)
     joiner.run(2 * PATIENCE)

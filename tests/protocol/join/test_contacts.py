@@ -7,7 +7,7 @@ from math import inf
 
 import pytest
 
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.join.contacts import (
     CLUSTER_MEMORY,
     NAMED_LIMIT,
@@ -22,10 +22,11 @@ from rapid.protocol.join.join_timer import LONGEST, JoinTimer
 from rapid.protocol.messages import JoinReply, JoinStatus
 from rapid.settings import Settings
 from tests.protocol.harness import at
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
 HERE, ELSEWHERE = ClusterId(b"h" * 16), ClusterId(b"e" * 16)
-ME = Member(at(0), NodeId(bytes(16)))
+ME = Member(at(0), id_of(0))
 
 
 def contacts(*seeds: int, trusted: TrustedClusters = NO_TRUSTED_CLUSTERS) -> Contacts:
@@ -249,7 +250,7 @@ def test_only_the_last_clusters_that_have_ended_are_remembered() -> None:
 
 
 def test_a_cluster_try_postpone_founding_only_until_the_seeds_that_answered_for_it_have_ended() -> None:
-    mine, ids = contacts(0, 1, 2), {number: NodeId(bytes([number]) * 16) for number in (1, 2, 3)}
+    mine, ids = contacts(0, 1, 2), {number: id_of(number) for number in (1, 2, 3)}
     for number, node_id in ids.items():  # the third is no seed, like a process that only sends
         mine.on_answered(JoinReply(at(number), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=node_id), 0.0)
     mine.on_answered(reply(JoinStatus.SAFE_TO_JOIN, ELSEWHERE, at(4)), -1.0)

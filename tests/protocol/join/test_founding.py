@@ -16,6 +16,7 @@ from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, Jo
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
 from tests.protocol.joiner_harness import HERE, LAN, JoinerHarness, saying
+from tests.support.node_ids import id_of
 
 SILENT, CLOSED, OUTSIDE = Answer.SILENT, Answer.CLOSED, Answer.OUTSIDE
 
@@ -93,7 +94,7 @@ def test_only_an_elector_tells_of_an_end_and_only_those_who_ask_no_survivor(foun
     attempt = JoinerHarness(at(0), at(1), founds=founds, expected=expected).joining
     (contacts := attempt.founding.contacts).record_live_cluster(HERE, 0.0)
     contacts.ended, now = HERE, contacts.cluster_until
-    request = JoinRequest(at(1), NodeId(bytes(16)), 1, 10, 9, 3)
+    request = JoinRequest(at(1), id_of(0), 1, 10, 9, 3)
     assert attempt.describe_clusters(request, now) == (False, None)
     for other in replace(request, sender=at(7)), replace(request, waits=True):
         assert attempt.describe_clusters(other, now) == (False, HERE if founds and expected > 1 else None)

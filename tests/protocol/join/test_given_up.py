@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from rapid.overlay.member import Endpoint, NodeId
+from rapid.overlay.member import Endpoint
 from rapid.protocol.admission.join_handler import JoinHandler
 from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.messages import Admitted, JoinReply, JoinStatus, Leaving, Message, Probe, Snapshot
@@ -16,6 +16,7 @@ from rapid.simulation import World
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
 from tests.support.markers import SLOW
+from tests.support.node_ids import id_of
 
 BLIND = Settings.lan(probe_interval=3600.0, probe_timeout=0.6, probe_retry=3000.0)
 """Nobody finds out by itself that a member is gone."""
@@ -143,7 +144,7 @@ def test_a_member_that_gives_up_a_merge_notifies_the_other_cluster() -> None:
 
     stage.keep = keep
     near[0].receive(
-        Probe(at(10), NodeId(bytes(16)), 1, view(far[0]).cluster_id, view(far[0]).version, 0, 4), stage.now
+        Probe(at(10), id_of(0), 1, view(far[0]).cluster_id, view(far[0]).version, 0, 4), stage.now
     )
     stage.settle(near[0])
     assert near[0].joining_id is not None

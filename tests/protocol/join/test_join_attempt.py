@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from rapid.overlay.member import ClusterId, Endpoint, NodeId
+from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.join import founding
 from rapid.protocol.join.contacts import CLUSTER_MEMORY, TrustedClusters
 from rapid.protocol.messages import (
@@ -28,6 +28,7 @@ from rapid.settings import Settings
 from tests.protocol.harness import agree, at, view
 from tests.protocol.joiner_harness import HERE, LAN, RTT, JoinerHarness, saying
 from tests.protocol.scripted_network import ScriptedNetwork
+from tests.support.node_ids import id_of
 
 ELSEWHERE = ClusterId(b"e" * 16)
 
@@ -220,7 +221,7 @@ def test_lost_requests_to_observers_are_repeated() -> None:
     times = sorted({when for when, _ in joiner.requests(ObserveRequest)})
     assert len(times) > 2
     assert all(later - earlier >= 3 * LAN.join_attempt_timeout for earlier, later in pairwise(times))
-    assert joiner.member.node_id == NodeId(b"0" * 16), "no version was missed"
+    assert joiner.member.node_id == id_of("0"), "no version was missed"
 
 
 def test_a_seed_that_is_behind_does_not_cost_the_joiner_the_node_id_that_may_be_admitted() -> None:

@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from rapid.detection.alert import AlertReason
-from rapid.overlay.member import NodeId
 from rapid.protocol.frozen_texts import REASONS
 from rapid.protocol.join.join_attempt import OBSERVER_WAIT
 from rapid.protocol.join.outcome import GaveUp
@@ -23,6 +22,7 @@ from rapid.protocol.messages import (
 )
 from tests.protocol.harness import at
 from tests.protocol.situations import ELSEWHERE, HERE
+from tests.support.node_ids import id_of
 
 from .test_join_steps import SETTINGS, WAIT, Joiner
 
@@ -125,7 +125,7 @@ def test_it_passes_on_what_is_left_of_the_hold_of_its_cluster():
         ({"version": 7}, True, False),
         ({"sequence": 0}, True, False),
         ({"cluster_id": ELSEWHERE}, True, False),
-        ({"target": NodeId(bytes(16))}, False, False),
+        ({"target": id_of(0)}, False, False),
     ],
 )
 def test_a_probe_from_a_later_view_shows_that_it_was_admitted(change, expected, is_admitted):
@@ -143,7 +143,7 @@ def test_a_probe_from_a_later_view_shows_that_it_was_admitted(change, expected, 
 
 
 def test_only_a_seed_takes_joiners_along_and_never_another_seed():
-    request = JoinRequest(at(9), NodeId(bytes(16)), PROTOCOL_VERSION, 10, 9, 3)
+    request = JoinRequest(at(9), id_of(0), PROTOCOL_VERSION, 10, 9, 3)
     seed, electing = Joiner(2, 1), Joiner(2, 1, founds=True, expected=2)
     assert seed.attempt.serves(request)
     assert not seed.attempt.serves(replace(request, sender=at(2)))

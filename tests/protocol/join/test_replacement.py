@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_0_5, LEVEL_0_6, Member, NodeId
+from rapid.overlay.member import Member, NodeId
 from rapid.protocol.join.obstacles import explain_gathering
 from rapid.protocol.join.phases import ATTEMPT_LIMIT
 from rapid.protocol.join.replacement import Replacement
@@ -28,10 +28,10 @@ class Survivor:
         self.context = new_context(at(me), LAN, Random(1), {}, bootstrap_expect=expected, **options)
         self.context.set_seeds([at(number) for number in range(seeds)])
         self.replacement, self.now, self.asked = Replacement(self.context), 0.0, {}
-        self.install([LEVEL_0_6] * seeds)
+        self.install(seeds)
 
-    def install(self, levels):
-        members = [Member(at(n), NodeId.draw(Random(n), level)) for n, level in enumerate(levels)]
+    def install(self, size):
+        members = [Member(at(n), NodeId.draw(Random(n))) for n in range(size)]
         self.context.install(view := Configuration.of(HERE, 7, members, LAN.k))
         self.replacement.on_installed(view)
         self.probes = {send.to: send.message for send in self.context.outbox.drain()}
@@ -107,18 +107,6 @@ def test_a_living_cluster_at_one_seed_stops_the_election():
     assert me.replacement.obstacle == ""
 
 
-@pytest.mark.parametrize("end", ["stays silent", "refuses", "was upgraded"])
-def test_a_silent_seed_of_an_older_release_may_have_founded_alone(end):
-    me = Survivor(1)
-    me.install([LEVEL_0_5, LEVEL_0_6, LEVEL_0_6])
-    if end == "was upgraded":
-        me.install([LEVEL_0_6] * 3)
-    me.founds()
-    if end == "refuses":
-        me.replacement.on_refused(at(0))
-    assert me.is_candidate_beside(2) is (end != "stays silent")
-
-
 @pytest.mark.parametrize(
     ("me", "seeds", "expected", "needed"),
     [(0, 3, 2, 2), (0, 4, 3, 2), (1, 4, 3, 3), (1, 5, 5, 3), (1, 7, 2, 4)],
@@ -184,7 +172,7 @@ def test_it_says_why_nobody_founds(seeds, expected, answering, text):
 def omitting(me, **options):
     survivor = Survivor(me, **options)
     survivor.context.set_seeds([at(number) for number in range(3) if number != me])
-    survivor.install([LEVEL_0_6] * 3)
+    survivor.install(3)
     return survivor
 
 
@@ -214,15 +202,6 @@ def test_a_survivor_that_omits_itself_leaves_the_founding_to_a_seedless_one(elec
     assert me.asked[at(2)].abstains is waits
     assert (f"alone: start {at(0)}, or" in me.replacement.obstacle) is (waits and first == "is silent")
     assert me.votes_for(2) is waits
-
-
-def test_it_names_the_silent_seed_of_an_older_release():
-    me = Survivor(1)
-    me.install([LEVEL_0_5, LEVEL_0_6, LEVEL_0_6])
-    me.is_candidate_beside(2)
-    me.founds(after=ROUND)
-    assert f"older release may have founded a cluster alone: start {at(0)}" in me.replacement.obstacle
-    assert not me.asked[at(2)].abstains
 
 
 @pytest.mark.parametrize("options", [{"expected": 1}, {"witness_wait": 20.0}, {"votes": False}], ids=str)

@@ -21,10 +21,11 @@ from rapid.settings import Settings
 from tests.protocol.builders import configuration
 from tests.protocol.harness import at
 from tests.protocol.joiner_harness import HERE, JoinerHarness, Seed, saying
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
 TIMEOUT = LAN.join_attempt_timeout
-OTHER = NodeId(b"other process   ")
+OTHER = id_of("other")
 OBSERVER = at(20)
 OBSERVERS = {at(1), OBSERVER, at(21)}
 """Whom a joiner asks when the seed ``at(1)`` says that it is safe to join."""

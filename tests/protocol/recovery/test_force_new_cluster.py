@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.messages import (
     Admitted,
     JoinReply,
@@ -25,6 +25,7 @@ from tests.protocol.fakes import named
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
 from tests.support.markers import SLOW, slow_except
+from tests.support.node_ids import id_of
 
 SETTLED = 3.0
 """Seconds in which the members had time to answer and to follow."""
@@ -211,9 +212,7 @@ def test_a_new_cluster_with_processes_that_were_not_in_the_old_one_is_rejected(m
     nodes = stage.form(4)
     old = view(nodes[0])
     found = [old.member(at(abs(number))) or named(number) for number in members]
-    found = [
-        m if n >= 0 else Member(m.endpoint, NodeId(b"x" * 16)) for m, n in zip(found, members, strict=True)
-    ]
+    found = [m if n >= 0 else Member(m.endpoint, id_of("x")) for m, n in zip(found, members, strict=True)]
     nodes[0].receive(word_about(old, found), stage.now)
     assert nodes[0].stats["rejected:new_cluster_with_strangers"] == 1
     assert view(nodes[0]) is old

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_0_6, Member, NodeId
+from rapid.overlay.member import Member, NodeId
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.messages import EmbargoNotice, ProbeAck
 from rapid.protocol.recovery.forcing import Forcing
@@ -21,7 +21,7 @@ WAITING = EmbargoNotice(1, 0.0, awaited_seeds=2)
 
 
 def identify(number):
-    return NodeId.draw(Random(number), LEVEL_0_6)
+    return NodeId.draw(Random(number))
 
 
 def view(*numbers):

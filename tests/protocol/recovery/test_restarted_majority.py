@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import ClusterId, Member, NodeId
+from rapid.overlay.member import ClusterId, Member
 from rapid.protocol.messages import ProbeAck
 from rapid.protocol.outputs import Evicted, QuorumLost, QuorumRestored
 from rapid.settings import Settings
@@ -16,16 +16,14 @@ from rapid.simulation.random_worlds.exclusive_work import NAMES, ExclusiveWork
 from rapid.simulation.scenarios import stable_cluster
 from tests.protocol.harness import Net, agree, at
 from tests.support.markers import SLOW
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
-OTHER = NodeId(b"other process   ")
+OTHER = id_of("other")
 
 
 def configuration(voters: int, others: int = 0) -> Configuration:
-    members = [
-        Member(at(number), NodeId(number.to_bytes(16, "big")), votes=number < voters)
-        for number in range(voters + others)
-    ]
+    members = [Member(at(number), id_of(number), votes=number < voters) for number in range(voters + others)]
     return Configuration.of(ClusterId(b"c" * 16), 1, members, 10)
 
 

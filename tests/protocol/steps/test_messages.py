@@ -7,7 +7,7 @@ import pytest
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import ClusterId, Member, NodeId
+from rapid.overlay.member import ClusterId, Member
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     Admitted,
@@ -43,10 +43,11 @@ from rapid.settings import Settings
 from tests.protocol.fakes import named
 from tests.protocol.harness import at, view
 from tests.protocol.process import Process, decide, founder, member_of, removal, state_of
+from tests.support.node_ids import id_of
 
 LAN = Settings.lan()
 HERE, ELSEWHERE = ClusterId(b"c" * 16), ClusterId(b"e" * 16)
-OTHER = NodeId(b"other process   ")
+OTHER = id_of("other")
 
 
 def replies(process: Process, kind: type) -> list[object]:

@@ -7,10 +7,9 @@ import pytest
 from rapid.detection.alert import Status
 from rapid.errors import StateError
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3
 from rapid.protocol.messages import GossipBatch, Probe, Snapshot
 from rapid.protocol.outputs import Evicted, Installed, JoinFailed, Seated
-from tests.protocol.clusters.test_seats import B, C, D, cluster, voter, without
+from tests.protocol.clusters.test_seats import B, C, D, cluster, without
 from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, decide
 from tests.protocol.situations import HERE, answers, joining, observed, run
@@ -65,7 +64,7 @@ def list_releases(process, version):
 
 
 def test_a_release_is_requested_on_all_rings_until_the_seat_is_gone():
-    process = durable_member(voter(1, level=LEVEL_0_3), seats=[C])
+    process = durable_member(B, seats=[C])
     process.node.release_seat(C.endpoint, 0.1)
     run(process, 0.5)
     decide(process, Cut.of(), 0.5)
@@ -90,10 +89,9 @@ def without_quorum():
         (lambda: durable_member(B, C), "has no seat; stopped voters with a seat: none$"),
         (lambda: durable_member(seats=[B, D]), f"with a seat: {at(1)}, {at(3)}$"),
         (lambda: durable_member(B, D, seats=[C], votes=False), f"does not vote: .* of {at(3)}, {at(1)}$"),
-        (lambda: durable_member(voter(1, level=LEVEL_0_2), seats=[C]), "upgrade them first$"),
         (without_quorum, "^releasing a seat needs a quorum"),
     ],
-    ids=["a joiner", "a seat", "no seat", "other seats", "a non-voter", "0.2.0", "no quorum"],
+    ids=["a joiner", "a seat", "no seat", "other seats", "a non-voter", "no quorum"],
 )
 def test_a_refused_release_names_its_cause(make, cause):
     process = make()

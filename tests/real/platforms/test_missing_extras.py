@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from rapid import MissingExtraError, RapidError
-from rapid._deprecated import names
 from tests.real.platforms.processes import environment, run
 from tests.support.markers import slow_except
 from tests.support.processes import ROOT
@@ -71,7 +70,7 @@ def test_an_error_about_a_missing_extra_has_the_command_that_installs_it(
 def test_the_cases_cover_every_extra() -> None:
     with open(ROOT / "pyproject.toml", "rb") as file:
         extras = set(tomllib.load(file)["project"]["optional-dependencies"])
-    assert extras - OF_OTHERS - set(names.EXTRAS) == {extra for extra, _, _ in CASES}
+    assert extras - OF_OTHERS == {extra for extra, _, _ in CASES}
 
 
 def test_a_cluster_needs_no_extra(tmp_path: Path) -> None:

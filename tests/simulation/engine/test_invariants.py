@@ -10,12 +10,13 @@ from rapid.consensus.instance import Instance
 from rapid.consensus.statements import FAST, NO_RANK, Promise, Rank, Vote
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal
-from rapid.overlay.member import Member, NodeId
+from rapid.overlay.member import Member
 from rapid.protocol.messages import GossipBatch
 from rapid.protocol.outputs import Installed
 from rapid.simulation import InvariantViolation, Process, World, state_size
 from rapid.simulation.engine.successors import Successors
 from rapid.simulation.random_worlds.by_seed import run_seed
+from tests.support.node_ids import id_of
 
 ONE, OTHER = CutDigest(b"1" * 16), CutDigest(b"2" * 16)
 
@@ -94,7 +95,7 @@ def test_a_vote_passed_on_that_its_voter_never_cast() -> None:
 def test_a_view_that_nobody_decided() -> None:
     world = cluster()
     process, view, _ = speaker(world)
-    successor = view.apply(Cut.of(joined=[Member(world.add("x:1"), NodeId(b"x" * 16))]))
+    successor = view.apply(Cut.of(joined=[Member(world.add("x:1"), id_of("x"))]))
     with pytest.raises(InvariantViolation, match=r"I[36]"):
         world.invariants.installed(process, Installed(successor, Cut.of(), 0))
 
@@ -212,7 +213,7 @@ def test_a_process_that_comes_back() -> None:
 def test_a_process_that_never_was() -> None:
     world = cluster()
     process, view, _ = speaker(world)
-    cut = Cut.of(joined=[Member(world.add("x:1"), NodeId(b"x" * 16))])
+    cut = Cut.of(joined=[Member(world.add("x:1"), id_of("x"))])
     decided(world, view, cut)
     with pytest.raises(InvariantViolation, match=r"I5.*never ran"):
         world.invariants.installed(process, Installed(view.apply(cut), cut, 0))

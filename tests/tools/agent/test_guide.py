@@ -23,7 +23,6 @@ from rapid import (
     ViewChange,
     ViewGap,
 )
-from rapid._deprecated.names import JSON_KEYS
 from rapid._tools.agent.admin import Admin
 from rapid._tools.agent.admin_access import AdminAccess
 from rapid._tools.agent.agent_config import AgentConfig
@@ -89,8 +88,7 @@ async def test_every_field_of_an_answer_is_explained(path: str) -> None:
     stub.change(removed=[at(1)])
     async with stub.serving() as where:
         answer = await asyncio.to_thread(AgentClient(where).get, path)
-    current = [name for name in _names(answer) if name not in JSON_KEYS]
-    assert [name for name in current if f"`{name}`" not in GUIDE] == []
+    assert [name for name in _names(answer) if f"`{name}`" not in GUIDE] == []
 
 
 def _names(answer: object) -> set[str]:

@@ -24,7 +24,7 @@ def count_failures(title, check, found):
 failed = 0
 for name in sys.argv[1:] or (*cases.SIZES, *stories.LAYOUTS):
     if name in stories.LAYOUTS:
-        failed += count_failures(name, stories.compare, stories.stories(name))
+        failed += count_failures(name, stories.judge, stories.stories(name))
         continue
     size = int(name)
     for kind in cases.KINDS:

@@ -28,7 +28,7 @@ class Case(NamedTuple):
     """The hosts start in ``order``. With ``restarted``, they all form a cluster first, and these restart.
 
     The ``absent`` host never starts, or else fails: with the restarts, or so early that it is ``removed``.
-    The hosts in ``old`` run release 0.5.0. With ``cuts_founder``, the founder is cut off as it founds.
+    With ``cuts_founder``, the founder is cut off as it founds.
     """
 
     size: int
@@ -38,7 +38,6 @@ class Case(NamedTuple):
     absence: str = ""
     restarted: tuple[int, ...] = ()
     removed: bool = False
-    old: tuple[int, ...] = ()
     cuts_founder: bool = False
 
     @property
@@ -48,7 +47,7 @@ class Case(NamedTuple):
     @property
     def must_heal(self):
         """Whether Discovery promises one cluster of the present hosts."""
-        if self.old or self.cuts_founder:
+        if self.cuts_founder:
             return False
         lists, expected = self.style
         has_seed = lists != "first" or self.absent != 0
@@ -112,15 +111,4 @@ def cut_founders(size, style):
             yield case._replace(cuts_founder=True)
 
 
-def mixed(size, style):
-    """Yield the risky cases during a rolling upgrade, from the first host to the last, and the reverse."""
-    hosts = tuple(range(size))
-    if style.lists != "all" or style.expected == size > 2:
-        return  # 0.5.0 forms no cluster, or the new rules never apply
-    ending = (one for one in restarts(size, style) if one.absent == 0 and one.removed)
-    for case in (*cut_founders(size, style), *(one for one in ending if 2 * len(one.restarted) >= size - 1)):
-        for count in range(1, size):
-            yield from (case._replace(old=old) for old in (hosts[:count], hosts[count:]))
-
-
-KINDS = (starts, restarts, cut_founders, mixed)
+KINDS = (starts, restarts, cut_founders)

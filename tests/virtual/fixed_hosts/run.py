@@ -8,11 +8,9 @@ from random import Random
 
 from rapid._member.runtime.event_log import LEFT_BEHIND_REMEDY
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Installed, OtherClusterFound
 from rapid.simulation import World
 from rapid.simulation.random_worlds.exclusive_work import NAMES, ExclusiveWork
-from tests.virtual.fixed_hosts import older
 
 STAGGER = 0.7
 """Seconds between two starts. The first seed founds a cluster sooner."""
@@ -35,12 +33,12 @@ class Work(ExclusiveWork):
 
 
 class Run:
-    """One case. ``make_old`` creates the nodes of its old hosts."""
+    """One case."""
 
-    def __init__(self, case, make_old=older.make_node):
-        self.case, self._make_old = case, make_old
-        seed = zlib.crc32(repr(case._replace(old=())).encode())
-        self.world = World(seed, trace_limit=0, make_node=self._make_node)
+    def __init__(self, case):
+        self.case = case
+        seed = zlib.crc32(repr(case).encode())
+        self.world = World(seed, trace_limit=0)
         self.hosts = [Endpoint(f"10.0.0.{number + 1}", 7400) for number in range(case.size)]
         for number, host in enumerate(self.hosts):
             seeds = self._select(case.style.seeds(number, case.size))
@@ -69,7 +67,7 @@ class Run:
 
     def read_messages(self):
         nodes = (self.world.processes_of(host)[-1].node for host in self._running)
-        found = [getattr(node, "founding_problem", None) or node.join_problem or "" for node in nodes]
+        found = [node.founding_problem or node.join_problem or "" for node in nodes]
         return found + [LEFT_BEHIND_REMEDY] * bool(self._find_stranded())
 
     def _find_stranded(self):
@@ -80,9 +78,6 @@ class Run:
             if process.quorum_lost
             and any(isinstance(event, OtherClusterFound) and not event.merging for _, event in process.events)
         ]
-
-    def _make_node(self, me, *arguments, **options):
-        return (self._make_old if self.hosts.index(me) in self.case.old else Node)(me, *arguments, **options)
 
     def _select(self, numbers):
         return [self.hosts[number] for number in numbers]
@@ -133,13 +128,11 @@ class Run:
 
     def _follow_remedy(self):
         """Wait for a remedy as long as a joiner waits, and follow one of those in the messages."""
-        if self.world.run_until(self._find_remedies, 0.0 if self.case.old else JOIN_TIMEOUT - READS_AFTER):
-            found, act = self._rng.choice(self._find_remedies())
-            act(found)
-            return found[0]
-        assert self.case.old, f"no remedy: {self.read_messages()}"
-        self._repair(None)  # the messages of 0.5.0 have none
-        return "repair"
+        has_remedy = self.world.run_until(self._find_remedies, JOIN_TIMEOUT - READS_AFTER)
+        assert has_remedy, f"no remedy: {self.read_messages()}"
+        found, act = self._rng.choice(self._find_remedies())
+        act(found)
+        return found[0]
 
     def _find_remedies(self):
         text, absent = " | ".join(self.read_messages()), re.escape(str(self._absent))
@@ -190,15 +183,11 @@ class Run:
 
 
 def judge(case):
-    """Run a case, and name its outcome. Two owners pass only in a partition in which 0.5.0 has them too."""
+    """Run a case, and name its outcome. Two owners pass only in a partition of hosts that do not elect."""
     try:
         remedy = Run(case).finish()
     except TwoOwners:
-        if not case.cuts_founder:
+        if not case.cuts_founder or case.style.expected > 1:
             raise
-        try:
-            Run(case._replace(old=tuple(range(case.size)))).finish()
-        except TwoOwners:
-            return "two owners, as with 0.5.0"
-        raise
+        return "two owners, without bootstrap_expect"
     return "one owner" if case.cuts_founder else "one cluster" if remedy is None else "a remedy that works"

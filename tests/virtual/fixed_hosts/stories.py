@@ -1,25 +1,21 @@
-"""Enumerates stories of unlike hosts, with a partition after each step, and compares them with releases."""
+"""Enumerates stories of unlike hosts, with a partition after each step."""
 
 from __future__ import annotations
 
 import zlib
-from functools import partial
 from random import Random
 from typing import NamedTuple
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Installed
 from rapid.simulation import World
 from rapid.simulation.random_worlds.exclusive_work import NAMES
-from tests.virtual.fixed_hosts import older
 from tests.virtual.fixed_hosts.cases import subsets
 from tests.virtual.fixed_hosts.run import STAGGER, TwoOwners, Work
 
 PARTITION, PAUSE, HEALS_WITHIN = 22.0, 8.0, 40.0
 WORKS, FORCED, COMPLETED = "works", "works when forced, as it says", "works once all hosts run"
 STUCK, MUTE, TWO_OWNERS = "stuck", "holds back work without a reason", "two owners"
-BADNESS = {WORKS: 0, FORCED: 0, COMPLETED: 1, STUCK: 2, MUTE: 2, TWO_OWNERS: 3}
 
 
 class NoCluster(Exception):
@@ -78,12 +74,11 @@ def stories(layout):
 
 
 class Telling:
-    """One story on one release. A supervisor restarts the processes whose join has failed."""
+    """One story. A supervisor restarts the processes whose join has failed."""
 
-    def __init__(self, story, release=None, luck=0):
-        seed = zlib.crc32(repr(story).encode()) + luck
-        make_node = Node if release is None else partial(older.make_node, release=release)
-        self.story, self.world = story, World(seed, trace_limit=0, make_node=make_node)
+    def __init__(self, story):
+        seed = zlib.crc32(repr(story).encode())
+        self.story, self.world = story, World(seed, trace_limit=0)
         layout = LAYOUTS[story.layout]
         self.hosts = [Endpoint(f"10.0.0.{number + 1}", 7400) for number in range(len(layout))]
         for address, (seeds, expected, votes) in zip(self.hosts, layout, strict=True):
@@ -150,8 +145,9 @@ class Telling:
             return WORKS
         for process in self.world.live:
             if process.membership is not None and self.world.has_quorum(process.membership):
-                explain = getattr(process.node, "work_obstacle", lambda _: None)
-                if "force_new_cluster()" not in (explain(process.clock(self.world.now)) or ""):
+                if "force_new_cluster()" not in (
+                    process.node.work_obstacle(process.clock(self.world.now)) or ""
+                ):
                     return MUTE
                 self.world.force_new_cluster(process.host.endpoint)
                 return FORCED if self._await_work() else STUCK
@@ -180,8 +176,8 @@ class Telling:
             self.has_founded_beside_seedless |= any(not other.seeds for other in others)
 
 
-def compare(story):
-    """Return the outcome of a story, and fail if a release does better."""
+def judge(story):
+    """Return the outcome of a story, and fail if it breaks a promise."""
     outcome = (telling := Telling(story)).finish()
     assert outcome not in (MUTE, STUCK), outcome
     if outcome == TWO_OWNERS:
@@ -189,8 +185,4 @@ def compare(story):
         if telling.starts_first_seed_hidden:
             return "two owners, as the first seed starts behind a partition"
     assert telling.starts_first_seed_hidden or not telling.has_founded_beside_seedless, "a second founder"
-    for release in older.RELEASES if BADNESS[outcome] else ():
-        theirs = (other := Telling(story, release)).finish()
-        is_by_luck = outcome == COMPLETED and other.has_founded_beside_seedless
-        assert is_by_luck or BADNESS[theirs] >= BADNESS[outcome], f"{outcome}, but with {release}: {theirs}"
     return outcome

@@ -46,10 +46,6 @@ def the_lowest_seed_founds_and_is_cut_off():
     Run(FOUNDER_IS_CUT_OFF).finish()
 
 
-def a_lowest_seed_of_the_last_release_does():
-    Run(FOUNDER_IS_CUT_OFF._replace(old=(0,))).finish()
-
-
 def two_clients_each_reach_one_of_two_seeds():
     world, _ = create_world(4, seeds=0, expected=2)
     world.set_seeds(HOSTS[:4], HOSTS[2:4])  # the clients have the lower addresses
@@ -104,10 +100,6 @@ def a_founder_works_alone(plant):
     plant.setattr(Gathering, "on_founded", lambda *_: None)
 
 
-def older_seeds_are_ignored(plant):
-    assume(plant, may_miss_older=False)
-
-
 def every_process_counts_itself(plant):
     plant.setattr(Contacts, "_own_seeds", property(lambda self: [self._me]))
     plant.setattr(Contacts, "is_lowest_seed", False)
@@ -135,7 +127,6 @@ def later_seeds_need_not_answer(plant):
     ("case", "bug"),
     [
         (the_lowest_seed_founds_and_is_cut_off, a_founder_works_alone),
-        (a_lowest_seed_of_the_last_release_does, older_seeds_are_ignored),
         (two_clients_each_reach_one_of_two_seeds, every_process_counts_itself),
         (the_first_seed_restarts_behind_a_partition, silence_counts_as_a_refusal),
         (a_seed_restarts_apart_from_a_living_cluster, a_stand_in_needs_no_proof),

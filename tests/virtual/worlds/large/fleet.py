@@ -25,12 +25,12 @@ FIRST_PROBES = 7.0
 class Fleet:
     """The world checks at all times that healthy members stay, and that no item has two owners.
 
-    Every other member speaks ``level``, if one is given. Without a ``lease`` nobody does exclusive work.
+    Without a ``lease`` nobody does exclusive work.
     """
 
-    def __init__(self, seed, size, round_trips=ZONES, lease=2.0, level=None):
+    def __init__(self, seed, size, round_trips=ZONES, lease=2.0):
         self.rng = Random(f"{seed}/fleet")
-        self.round_trips, self.lease, self.level = round_trips, lease, level
+        self.round_trips, self.lease = round_trips, lease
         self.offers = {OFFERS: encode_offers([Offer("shards", "items", lease)])} if lease else {}
         settings = Settings(lease=lease) if lease else Settings()
         self.world = world = World(seed, settings, processors=Processors.measured(members=1))
@@ -74,8 +74,7 @@ class Fleet:
         seeds = [*self.rng.sample(listed, 2), self.rng.choice(self.healthy)] if listed else None
         new = []
         for number in range(len(world.hosts), len(world.hosts) + count):
-            level = self.level if number % 2 else None
-            new.append(world.add(f"m{number}:7400", seeds=seeds, level=level, metadata=self.offers))
+            new.append(world.add(f"m{number}:7400", seeds=seeds, metadata=self.offers))
             self._place(new[-1], number % 3)
         world.start(new, over=over)
 

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from rapid.overlay.member import LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, LEVEL_0_6
 from rapid.simulation import InvariantViolation
 from tests.virtual.worlds.kinds import Result
 from tests.virtual.worlds.large import events
@@ -134,15 +133,12 @@ def run_seed(seed):
     )
     round_trips = rng.choice((ZONES, ZONES, REGIONS, tuple(rng.uniform(0.03, 0.15) for _ in range(3))))
     lease = rng.choice((None, *[2.0] * 4, *[choose_lease(size, round_trips)] * 3))
-    level = rng.choice((LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, LEVEL_0_6)) if rng.random() < 0.15 else None
-    if size >= 200 and level:  # before level 8, a wave costs such a world minutes
-        level = None
     places = "zones" if round_trips is ZONES else "regions"
-    result = Result({}, story=f"{size} in {places}, lease {lease}" + (f", level {level}" if level else ""))
+    result = Result({}, story=f"{size} in {places}, lease {lease}")
     episode = None
     gc.disable()  # nearly all objects live until the end of the world
     try:
-        fleet = Fleet(seed, size, round_trips, lease, level)
+        fleet = Fleet(seed, size, round_trips, lease)
         for number in range(1 if size >= 100 else 2):
             if number:
                 fleet.start(max(0, size - fleet.world.newest.size))
