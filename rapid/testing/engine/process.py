@@ -16,8 +16,17 @@ from rapid.views.status import MemberState, MemberStatus
 
 UPTIME = 1000.0
 """What each monotonic clock reads when a run begins."""
-UNWINDING = 10_000 * [asyncio.CancelledError] + 10 * [GeneratorExit]
-"""The exceptions thrown into a leftover coroutine until it ends. A task group survives any cancellation."""
+
+
+class _Killed(BaseException):
+    """Ends the wait of a task group, which survives any cancellation.
+
+    ``GeneratorExit`` would end it too, but would forbid the enclosing blocks to await their clean-up.
+    """
+
+
+UNWINDING = 10_000 * [asyncio.CancelledError] + 1000 * [_Killed] + 10 * [GeneratorExit]
+"""The exceptions thrown into a leftover coroutine until it ends."""
 
 Lost = Callable[[BaseException | None], None]
 
@@ -165,7 +174,7 @@ class Process(ScheduledProcess):
             task, context = self.tasks.popitem()
             asyncio.Future.cancel(task)
             coroutine: Any = task.get_coro()
-            with suppress(Exception, asyncio.CancelledError, GeneratorExit, BaseExceptionGroup):
+            with suppress(Exception, asyncio.CancelledError, _Killed, GeneratorExit, BaseExceptionGroup):
                 for error in UNWINDING:
                     self.machine.slept -= 1.0  # a wait that outlasts cancellations must reach its deadline
                     context.run(coroutine.throw, error())
