@@ -25,7 +25,6 @@ from typing import Any, Self, TypeVar
 from rapid._base.concurrency.futures import resolve, uncancellable_future
 from rapid._base.concurrency.originals import RLock
 from rapid._base.log import log
-from rapid._member.process.environment import environment
 from rapid._member.runtime.causes import explain_error
 from rapid._member.runtime.conditions import Conditions
 from rapid._member.runtime.journal import Journal
@@ -239,12 +238,7 @@ class Reader:
     def __init__(self, feed: Feed, *, first: bool = False) -> None:
         self._feed = feed
         self._first = first
-        self._waiting: deque[tuple[int, float, Change]] = deque()
-        self._clock = environment().clock
-        self._freed_at = -inf
-        """When the feed last stopped holding changes back. That wait is not the reader's delay."""
-        self.delay: float = 0.0
-        """The seconds that the last change had waited when it was taken."""
+        self._waiting: deque[tuple[int, Change]] = deque()
         self._wakers: dict[Callable[[], object], None] = {}
         """The functions that wake the waiting callers, in the order in which they began to wait."""
         self._closed = False
@@ -265,18 +259,14 @@ class Reader:
 
     def put(self, change: Change) -> None:
         """Add a change; replace all by one :class:`ViewGap` when there are too many."""
-        feed, waiting, now = self._feed, self._waiting, self._clock()
-        waiting.append((feed.published, now, change))
+        feed, waiting = self._feed, self._waiting
+        waiting.append((feed.published, change))
         if len(waiting) > feed.buffer and feed.view is not None:
-            views = sum(_views(item) for _, _, item in waiting)
+            views = sum(_views(item) for _, item in waiting)
             waiting.clear()
-            waiting.append((feed.published, now, ViewGap(feed.view, max(0, views - 1))))
-            waiting.extend((feed.published, now, later) for later in feed.since_view)
+            waiting.append((feed.published, ViewGap(feed.view, max(0, views - 1))))
+            waiting.extend((feed.published, later) for later in feed.since_view)
         self.wake()
-
-    def peek(self) -> Change | None:
-        """Return the oldest waiting change without taking it."""
-        return self._waiting[0][2] if self._waiting else None
 
     def take(self) -> Change | None:
         """Return the next change; None when there is none yet, or when the changes have ended."""
@@ -286,13 +276,11 @@ class Reader:
             feed.wake_followers()
         if self._closed or not self._waiting or (self._first and (feed.leaving or feed.paused)):
             return None
-        number, arrival, change = self._waiting[0]
+        number, change = self._waiting[0]
         if not self._first and number > feed.released:
-            self._freed_at = inf
             return None
         self._waiting.popleft()
-        self._freed_at = min(self._freed_at, now := self._clock())
-        self.taken, self.delay = number, now - max(arrival, self._freed_at)
+        self.taken = number
         return change
 
     @property

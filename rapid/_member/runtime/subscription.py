@@ -17,7 +17,7 @@ import inspect
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar, copy_context
 from logging import WARNING
 from typing import Any
@@ -28,7 +28,6 @@ from rapid._base.concurrency.futures import uncancellable_future
 from rapid._base.concurrency.tasks import create_held_task, is_cancelled
 from rapid._base.log import log
 from rapid._member.runtime.feed import Feed, Reader
-from rapid._member.runtime.returned_futures import ReturnedFutures, is_operation
 from rapid._member.runtime.slow_subscribers import SLOW_CALL, Lag
 from rapid.errors import StateError
 from rapid.views.differences import Call
@@ -41,8 +40,6 @@ CLOSE_GRACE = 1.0
 """Seconds that closing waits for a running call of ``watch``."""
 
 _own_call: ContextVar[Future[None] | None] = ContextVar("rapid watch call", default=None)
-_origin: ContextVar[object] = ContextVar("rapid subscriber's call", default=None)
-"""Identifies the running call of a callback, also in the tasks that the callback starts."""
 
 
 class WatchCalls:
@@ -75,32 +72,6 @@ class WatchCalls:
                 log.report(WARNING, "a callback of watch outlasts its member", callback=repr(callback))
 
 
-class _Sentinel(asyncio.Task[Any]):
-    """An idle task that detects an event loop's shutdown: it is cancelled, and not by a user's callback.
-
-    It ends when a callback awaits it, so that a callback which awaits all other tasks does not hang.
-
-    This patches asyncio: it overrides two methods of ``Task`` to learn who cancels or awaits it, which
-    asyncio does not promise to call. The patch is frozen. Programs rely on it, but do not extend it.
-    """
-
-    def __init__(self, is_in_call: Callable[[], bool], ended: Callable[[_Sentinel], None]) -> None:
-        self.relief, self._is_in_call = asyncio.Event(), is_in_call
-        self.is_awaited_by_call = self.is_cancelled_by_call = False
-        super().__init__(self.relief.wait())
-        super().add_done_callback(ended)
-
-    def add_done_callback(self, *arguments: Any, **options: Any) -> None:
-        if self._is_in_call():
-            self.is_awaited_by_call = True
-            self.relief.set()
-        super().add_done_callback(*arguments, **options)
-
-    def cancel(self, msg: object = None) -> bool:
-        self.is_cancelled_by_call = self._is_in_call()
-        return super().cancel(msg)
-
-
 class Subscription:
     """Calls the application's callbacks for each membership change, one at a time, on one event loop.
 
@@ -114,16 +85,15 @@ class Subscription:
         self._list_calls = list_calls
         self._watches = watches
         self._due: deque[Call] = deque()
-        self._futures = ReturnedFutures(feed)
         self._lag = Lag(feed, self._changes)
         self._ended = False
-        self._is_finished = False
-        self._running: object = None
+        self._finished = asyncio.Event()
 
     def begin(self) -> None:
         if not self._ended:
             self._context = copy_context()
-            self._post_sentinel()
+            self._sentinel = asyncio.Task(self._finished.wait())
+            self._sentinel.add_done_callback(self._on_sentinel_ended)
             self._worker = Worker(self._work, self._goes_on, self._spawn)
             self._worker.wake()
 
@@ -133,38 +103,16 @@ class Subscription:
         self._changes.close()
 
     def _goes_on(self) -> bool:
-        return not (self._is_finished or is_cancelled(self._sentinel))
+        return not (self._finished.is_set() or is_cancelled(self._sentinel))
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return self._context.run(create_held_task, work)
 
-    def _post_sentinel(self) -> None:
-        """Start an idle task that distinguishes a shutdown from a callback that cancels its own task.
-
-        A shutdown cancels all tasks, including the idle one.
-        """
-        self._sentinel = _Sentinel(self._is_in_call, self._on_sentinel_ended)
-
-    def _is_in_call(self) -> bool:
-        return self._running is not None and _origin.get() is self._running
-
-    def _on_sentinel_ended(self, sentinel: _Sentinel) -> None:
-        if sentinel.is_awaited_by_call or sentinel is not self._sentinel:
-            return  # the end of that call posts another
-        worker = self._worker.task
-        if not sentinel.cancelled():
-            self.end()
-        elif sentinel.is_cancelled_by_call and not (worker is None or is_cancelled(worker)):
-            self._post_sentinel()  # a callback has cancelled all tasks but its own
-            self._worker.wake()
-        else:
-            self._end_cancelled()
-
-    def _end_cancelled(self) -> None:
-        """End the subscription because its task was cancelled, and warn unless the member is ending too."""
+    def _on_sentinel_ended(self, sentinel: asyncio.Task[Any]) -> None:
+        """End the subscription. If it was cancelled, warn unless the member is ending too."""
         feed, was_ended = self._feed, self._ended
         self.end()
-        if was_ended:
+        if was_ended or not sentinel.cancelled():
             return
 
         def warn(_: object = None) -> None:
@@ -183,10 +131,8 @@ class Subscription:
         try:
             while not self._ended:
                 if not self._due:
-                    await self._take_change()
-                    continue
-                await self._futures.wait_before(self._due[0])
-                if not (self._ended or await self._call(*self._due.popleft())):
+                    self._due.extend(self._list_calls(await anext(self._changes)))
+                elif not await self._call(*self._due.popleft()):
                     return
         except StopAsyncIteration:
             pass
@@ -194,17 +140,7 @@ class Subscription:
             log.error("a subscription has ended", reason=str(error))
         finally:
             self._context = copy_context()  # later calls see the variables that earlier ones have set
-        self._is_finished = True
-        self._sentinel.relief.set()
-
-    async def _take_change(self) -> None:
-        had_caught_up = self._changes.taken == self._feed.published
-        change = await anext(self._changes)
-        if self._watches is not None:
-            may_merge = self._futures.is_behind and not had_caught_up
-            change = self._lag.catch_up(change, may_merge=may_merge)
-            self._futures.on_change(self._lag.view, had_caught_up=had_caught_up)
-        self._due.extend(self._list_calls(change))
+        self._finished.set()
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
         """Call one callback, and return whether the next call may run on the same task.
@@ -218,27 +154,17 @@ class Subscription:
 
         def is_awaited(result: object) -> bool:
             nonlocal warning
-            if isinstance(result, Coroutine) if self._watches else inspect.isawaitable(result):
+            if _is_operation(result) if self._watches else inspect.isawaitable(result):
                 warning = task.get_loop().call_later(SLOW_CALL, self._lag.on_slow_call, callback)
             return warning is not None
 
         with _admit(self._watches, callback) as is_admitted:
             if not is_admitted:
                 return True
-            self._lag.check(callback, by_futures=self._futures.is_behind)
-            self._running = object()
-            _origin.set(self._running)
-            result, error = await attempt(callback, argument, is_awaited=is_awaited)
+            self._lag.check(callback)
+            _, error = await attempt(callback, argument, is_awaited=is_awaited)
             if warning is not None:
                 warning.cancel()
-            elif result is not None and is_operation(result):
-                _, error = await attempt(self._futures.wait_after, (callback, argument), result, self._due)
-            self._running = None
-        if self._sentinel.is_awaited_by_call:
-            if task.cancelling() and isinstance(error, asyncio.CancelledError):
-                self._end_cancelled()  # without a sentinel, any cancellation may be a shutdown
-                return True
-            self._post_sentinel()
         is_stopped = is_cancelled(self._sentinel)
         if error is not None and not (is_stopped and isinstance(error, asyncio.CancelledError)):
             self._feed.callback_failed(callback, error)
@@ -261,6 +187,17 @@ def call_on_this_thread(
                     feed.callback_failed(callback, error)
     except StateError as error:
         log.error("a subscription has ended", reason=str(error))
+
+
+def _is_operation(result: object) -> bool:
+    """Return whether ``watch`` awaits a callback's result: any awaitable but a task or a resource.
+
+    Awaiting a connection or a pool would open it. These are async context managers too.
+    """
+    if asyncio.isfuture(result):
+        return not hasattr(result, "get_coro")  # a task, for which a task factory may use another class
+    is_resource = isinstance(result, AbstractAsyncContextManager) and not isinstance(result, Coroutine)
+    return inspect.isawaitable(result) and not is_resource
 
 
 def _admit(watches: WatchCalls | None, callback: object) -> AbstractContextManager[bool]:

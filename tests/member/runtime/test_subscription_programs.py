@@ -41,33 +41,6 @@ async def test_calls_that_never_wait_apply_a_view_at_once(network):
     assert sizes == [3, 3, 3]
 
 
-class Handle:
-    """Can be awaited without being a future, as the jobs of some libraries can."""
-
-    def __init__(self):
-        self._future = asyncio.Future()
-        self.cancel, self.done = self._future.cancel, self._future.done
-
-    def __await__(self):
-        return self._future.__await__()
-
-
-@pytest.mark.parametrize("kind", [asyncio.Future, Handle])
-@virtual
-async def test_a_future_may_last_until_the_removal_of_its_member(network, kind):
-    (member, other, *_), futures = await network.start(4), {}
-    member.watch(
-        joined=lambda peer: futures.setdefault(peer.endpoint, kind()),
-        removed=lambda peer: futures.pop(peer.endpoint).cancel(),
-    )
-    await network.until(lambda: len(futures) == 4, timeout=4)
-    await other.leave()
-    await network.until(lambda: len(futures) == 3, timeout=3)
-    await member.close()
-    assert not any(future.done() for future in futures.values())
-    assert not member.stats["callbacks_failed"]
-
-
 @virtual
 async def test_a_call_may_return_the_connection_that_it_stores_or_drops(network):
     aiosqlite = pytest.importorskip("aiosqlite")  # awaiting one of its connections starts a thread
@@ -100,38 +73,10 @@ async def test_a_call_finishes_its_work_after_the_close(network, leaves):
     assert steps == ["begun", "saved"]
 
 
-@pytest.mark.parametrize("leaves", [False, True])
-@pytest.mark.parametrize("how", ["gather", "await", "cancel", "helper"])
-async def test_a_call_may_wait_for_all_other_tasks(leaves, how):
-    own, drained = asyncio.all_tasks(), asyncio.Event()
-
-    async def drain(_):
-        if leaves:
-            await member.leave()
-        while others := asyncio.all_tasks() - own - {asyncio.current_task()}:
-            for task in others if how == "cancel" else ():
-                task.cancel()
-            if how == "helper":  # as wait_for() does in Python 3.11
-                await asyncio.create_task(asyncio.wait(others))
-            await (others.pop() if how == "await" else asyncio.gather(*others, return_exceptions=True))
-        drained.set()
-
-    async with rapid.Cluster("127.0.0.1:0") as member, asyncio.timeout(20):
-        member.subscribe(drain)
-        assert await drained.wait()
-        if not leaves:
-            drained.clear()
-            await member.update(metadata={"a": "b"})
-            assert await drained.wait()
-
-
-@pytest.mark.parametrize("drains", [False, True])
-async def test_a_shutdown_that_waits_before_it_cancels_ends_the_calls(drains):
+async def test_a_shutdown_that_waits_before_it_cancels_ends_the_calls():
     own, called = asyncio.all_tasks(), asyncio.Event()
 
     async def hang(_):
-        if drains:
-            await asyncio.gather(*asyncio.all_tasks() - own - {asyncio.current_task()})
         called.set()
         await asyncio.Future()
 
