@@ -6,11 +6,17 @@ from collections import Counter
 from collections.abc import Sequence
 from math import inf
 
+from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.alert_rules import MAX_SWEEPERS
 from rapid.detection.backoff import backoff
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import Endpoint, Member
+from rapid.overlay.cut import Cut
+from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.protocol.context import Context
+from rapid.protocol.epoch.alert_batch import AlertBatch
 from rapid.protocol.epoch.audience import longest_pause
+from rapid.protocol.epoch.quorum_check import QuorumCheck
 from rapid.settings import Settings
 
 ROUNDS = 4
@@ -130,3 +136,83 @@ class Sweep:
             for endpoint in suspects
             if endpoint != self._me and self._heard_at.get(endpoint, -inf) < since
         ]
+
+
+class Sweeper:
+    """Runs a member's :class:`Sweep` in one epoch: sends its probes, and reports its findings.
+
+    Only the first ``MAX_SWEEPERS`` voters sweep. If more members all vote, none does: they rarely lack
+    observers, and the probes would burden busy machines.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        configuration: Configuration,
+        detector: CutDetector,
+        batch: AlertBatch,
+        quorum_check: QuorumCheck,
+    ) -> None:
+        self._context = context
+        self._configuration = configuration
+        self._detector = detector
+        self._batch = batch
+        self._quorum_check = quorum_check
+        index = configuration.voter_index(context.me)
+        is_needed = not configuration.all_vote or configuration.size <= MAX_SWEEPERS
+        self._bit = 1 << index if is_needed and index is not None and index < MAX_SWEEPERS else 0
+        """This voter's bit in the reports; 0 if it does not sweep."""
+        self._sweep = Sweep(configuration, context.me, context.settings)
+
+    @property
+    def due(self) -> float:
+        return self._sweep.due
+
+    def inherit(self, previous: Sweeper, now: float) -> None:
+        """Continue the sweep of an epoch with the same members, and repeat its reports."""
+        if self._bit and previous.due < inf:
+            self._sweep = previous._sweep
+            self._sweep.carry_over(self._configuration)
+            for endpoint in self._sweep.unreachable:
+                self._report(endpoint, now)
+
+    def follow(self, proposal: Cut | None, now: float) -> None:
+        """Sweep the reported members until this voter has proposed a change of the members."""
+        if self._bit and (proposal is None or proposal.is_routine):
+            self._sweep.begin(self._detector.reported, now)
+        else:
+            self._sweep.end()
+
+    def on_heard(self, peer: Endpoint, now: float) -> None:
+        """Record a member's message, and withdraw the report that it is unreachable."""
+        if self._sweep.on_heard(peer, now):
+            self._report(peer, now)
+
+    def on_ack(self, peer: Endpoint, node_id: NodeId, now: float) -> None:
+        """Record the answer to a probe, unless another process has taken the member's address."""
+        member = self._configuration.member(peer) if self.due < inf else None
+        if member is not None and member.node_id == node_id:
+            self.on_heard(peer, now)
+
+    def wake(self, now: float) -> None:
+        """Send the probes that are due, and report the members that have stayed silent."""
+        sweep = self._sweep
+        if now < sweep.due:
+            return
+        is_noisy = self._context.delays.links.measure_noise(now) > 0
+        probed, silent = sweep.wake(self._detector, now, noisy=is_noisy)
+        for member in probed:
+            self._context.probe(member)
+        for member in silent:
+            self._report(member.endpoint, now)
+        if silent or sweep.has_just_confirmed:
+            self._quorum_check.unreachable(sweep.unreachable, now)
+
+    def _report(self, endpoint: Endpoint, now: float) -> None:
+        """Report that this voter cannot reach a member, or reaches it again."""
+        member = self._configuration.member(endpoint)
+        assert member is not None, "only members are swept"
+        subject, revision = Member(endpoint, member.node_id), self._sweep.revisions[endpoint]
+        reason = AlertReason.UNSTATED if revision % 2 else AlertReason.SILENT
+        alert = Alert(self._context.me, subject, Status.UNREACHABLE, self._bit, reason, revision)
+        self._batch.add(alert, now)

@@ -6,6 +6,7 @@ import pytest
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.epoch.sweep import Sweeper
 from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.random_worlds.one_faulty import OldFaults
@@ -100,14 +101,13 @@ def test_two_faults_hours_apart_remove_nobody_where_three_members_vote() -> None
 def test_the_check_finds_voters_that_never_say_that_they_reach_a_member_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    real = Epoch._report_sweep
+    real = Sweeper._report
 
-    def report(epoch: Epoch, endpoint: Endpoint, now: float) -> None:
-        assert epoch._sweep is not None
-        if epoch._sweep.revisions[endpoint] % 2 == 0:
-            real(epoch, endpoint, now)
+    def report(sweeper: Sweeper, endpoint: Endpoint, now: float) -> None:
+        if sweeper._sweep.revisions[endpoint] % 2 == 0:
+            real(sweeper, endpoint, now)
 
-    monkeypatch.setattr(Epoch, "_report_sweep", report)
+    monkeypatch.setattr(Sweeper, "_report", report)
     problem = OldFaults(120).run().problem
     assert problem is not None
     assert "although it is healthy" in problem
