@@ -178,7 +178,7 @@ class Convergecast:
             self.due = min(self.due, self._repair_at)
 
     def on_quorum_check(self, now: float) -> None:
-        """Fall back from the tree to gossip, because the quorum check is about to send the full state.
+        """Fall back from the tree to gossip, because the quorum check has sent the full state.
 
         That message makes its receiver fall back too.
         """

@@ -8,7 +8,7 @@ then asks a random sample of the voters, and waits longer while overload may exp
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterable, Sequence
 from enum import Enum, auto
 from math import inf
 
@@ -18,9 +18,14 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.context import Context
+from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.epoch.random_sync import SAMPLE, RandomSync
+from rapid.protocol.epoch.resend import ResendBackoff
+from rapid.protocol.outputs import VotersMissing
 from rapid.protocol.recovery.roll_call import RollCall
 
+NAMED_VOTERS = 20
+"""How many silent voters a member without a quorum names."""
 NUMBER_BITS = 60
 """The size of the random number in probes that look for voters that have ended."""
 MOST_POSTPONEMENTS = 12
@@ -64,6 +69,7 @@ class QuorumCheck:
         self._probe_timeout = context.settings.probe_timeout
         self._delays = context.delays
         self._sync = RandomSync(configuration, context.me, context.settings, context.rng)
+        self.resend = ResendBackoff(configuration, context.settings)
         self._votes = configuration.votes(context.me)
         self._doubted_at = -inf
         self._doubters: set[Endpoint] = set()
@@ -93,7 +99,7 @@ class QuorumCheck:
         self.cluster_ended = False
         """Whether so many voters have ended that this configuration can never have a quorum again."""
         self.due = inf
-        """When to call :meth:`update_verdict` and the methods that choose voters."""
+        """When to call :meth:`wake`."""
 
     @property
     def lost(self) -> bool:
@@ -111,6 +117,50 @@ class QuorumCheck:
         if not self._number:
             self._number = 1 + self._rng.getrandbits(NUMBER_BITS)
         return self._number
+
+    def find_missing(self, detector: CutDetector, now: float) -> VotersMissing | None:
+        """Return some of the silent voters while the quorum is lost; None otherwise."""
+        if not self.lost:
+            return None
+        view = self._configuration
+        silent = {voter for voter, at in self.silent.items() if at <= now - self._probe_timeout}
+        missing = sorted(voter for voter in silent.union(detector.failing) if view.votes(voter))
+        missing = [voter for voter in missing if voter != self._context.me]  # its observers may report it
+        needed = max(1, len(missing) - view.voter_count + classic_quorum(view.voter_count))
+        return VotersMissing(tuple(missing[:NAMED_VOTERS]), needed) if missing else None
+
+    def wake(self, detector: CutDetector, gossip: Gossip, now: float) -> bool:
+        """Ask voters and judge the quorum, as far as that is due. Return whether state was exchanged."""
+        self.probe((*self.choose_awaited(now), *self.choose_failing(detector, now)))
+        if (peer := self.choose_sync_peer(detector, now)) is not None:
+            self._context.stats["random_syncs"] += 1
+            if self._votes or (gossip.count and self.resend.take_turn(now)):
+                self._context.outbox.send(peer, gossip.full_state(complete=self._votes))
+            if not self._votes or self.lost:
+                self.probe([peer])  # it may send no reports in return, or may have been replaced
+        self.update_verdict(now)
+        return peer is not None
+
+    def probe(self, voters: Iterable[Endpoint]) -> None:
+        """Probe voters with this epoch's nonce, so that an outsider's answer proves that one has ended."""
+        for endpoint in voters:
+            voter = self._configuration.participant(endpoint)
+            assert voter is not None, "voters are members"
+            self._context.probe(voter, self.number)
+
+    def on_ack(self, peer: Endpoint, now: float, *, lost: bool) -> None:
+        """Count a member's answer to a probe, which says whether that member has ``lost`` the quorum."""
+        if self.awaits_majority:
+            self.on_heard(peer, now)  # even if it has: the peer may have restarted too
+        elif self._votes:
+            self.on_answered(peer)
+        else:
+            self.on_told(peer, now, lost=lost)
+
+    def on_unheard(self, voters: Sequence[Endpoint], now: float) -> None:
+        """Count the voters that have ignored a pre-vote as unreachable, unless overload explains that."""
+        if not self.is_overloaded(now):
+            self.unreachable(voters, now)
 
     def on_replaced(self, peer: Endpoint, node_id: NodeId, number: int, now: float) -> None:
         """Handle a probe answer from an outsider at a voter's address, a sign that the voter has ended.

@@ -9,7 +9,7 @@ from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.alert_rules import MAX_SWEEPERS
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_0_3
-from rapid.protocol.epoch.epoch import NAMED_VOTERS
+from rapid.protocol.epoch.quorum_check import NAMED_VOTERS
 from rapid.protocol.outputs import VotersMissing
 from tests.protocol.epoch.test_epoch_alone import ALL, LAN, Alone, others_than
 from tests.protocol.fakes import named

@@ -335,7 +335,9 @@ CUTS = [
         "some observers lose a member, beside updates",
         seeds=4,
     ),
-    Rule("Voters sweep.", "protocol.epoch.sweep.Sweeper._report", SKIPPED, "14 of 20 lose power, with 3 voters"),
+    Rule(
+        "Voters sweep.", "protocol.epoch.sweep.Sweeper._report", SKIPPED, "14 of 20 lose power, with 3 voters"
+    ),
     Rule("Alerts and votes take a tree.", "protocol.epoch.epoch.Convergecast", returns(None), KILLED),
     Rule(
         "The tree's root waits for more alerts.",
