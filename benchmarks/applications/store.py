@@ -36,7 +36,9 @@ async def run(membership: str, me: str, everyone: list[str]) -> None:
         if membership == "heartbeats":
             await heartbeats.follow(me, data, server, leads)
             return
-        cluster = rapid.Cluster(me, seeds=everyone[:1], metadata={"role": "store", "data": data[me]})
+        cluster = rapid.Cluster(
+            me, seeds=everyone[:1], metadata={"role": "store", "data": data[me]}, tls=False
+        )
         async with cluster:
             await follow(cluster, server, leads)
 

@@ -57,8 +57,9 @@ async def run(options: argparse.Namespace) -> None:
     leaves = asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, leaves.set)
+    settings = BASES[options.settings]()
     cluster = rapid.Cluster(
-        options.listen, seeds=options.seed, votes=not options.no_vote, settings=BASES[options.settings]()
+        options.listen, seeds=options.seed, votes=not options.no_vote, settings=settings, tls=False
     )
     await cluster.bind()
     report("listening", endpoint=options.listen)

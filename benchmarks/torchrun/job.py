@@ -60,7 +60,7 @@ class Job:
         """Start the agent of a node."""
         host = self.network.hosts[node]
         # the default last call of 30 s would only lengthen the run, and count against c10d
-        conf = "last_call_timeout=3" + f",is_host={node == 0}" * (self._backend == "c10d")
+        conf = "last_call_timeout=3" + (f",is_host={node == 0}" if self._backend == "c10d" else ",tls=false")
         command = [*self._command, "--rdzv-conf", conf, "--local-addr", host.address, str(SCRIPT)]
         with (self._folder / f"{node}.log").open("w") as log:
             self._agents[node] = subprocess.Popen(

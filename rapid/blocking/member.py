@@ -8,7 +8,7 @@ from contextlib import closing
 from math import inf
 from os import PathLike
 from types import TracebackType
-from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Literal, NoReturn, Self, TypeVar
 
 from rapid import cluster
 from rapid._base.arguments import require_bool
@@ -77,7 +77,7 @@ class Cluster:
         advertise: str | Endpoint | None = None,
         failure_detector: AnyFailureDetector | None = None,
         health_check: HealthCheck | None = None,
-        tls: TLS | None = None,
+        tls: TLS | Literal[False] | None = None,
         rejoin: bool = True,
         merge: bool | None = None,
         bootstrap_expect: int = 1,

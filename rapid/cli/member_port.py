@@ -16,21 +16,24 @@ if TYPE_CHECKING:
     from rapid._member.transport.tls import TLS
     from rapid._member.transport.transport import Transport
 
-TLS_OPTIONS = {
+_WITH_VALUE = {
     "secret_file": ("FILE", "a file with the members' shared secret; or set RAPID_SECRET"),
     "tls_ca": ("FILE", "certificates of the authorities to trust; turns TLS on"),
     "tls_certificate": ("FILE", "a certificate chain that the members accept, such as one of theirs"),
     "tls_key": ("FILE", "its private key"),
     "tls_server_name": ("NAME", "the name in the certificates of all members, if they share one"),
 }
+TLS_OPTIONS = ("tls", *_WITH_VALUE)
 
 
 def configure_tls(parser: argparse.ArgumentParser) -> None:
     """Declare the options for TLS."""
-    for name, (metavar, text) in TLS_OPTIONS.items():
+    for name, (metavar, text) in _WITH_VALUE.items():
         parser.add_argument(
             f"--{name.replace('_', '-')}", default=argparse.SUPPRESS, metavar=metavar, help=text
         )
+    text = "ask members that use no TLS, although RAPID_SECRET is set"
+    parser.add_argument("--no-tls", action="store_false", dest="tls", default=argparse.SUPPRESS, help=text)
     parser.add_argument(
         "--config",
         metavar="FILE",

@@ -220,8 +220,6 @@ def _cluster_finder(
             "directory", "got a URL, but this adapter uses no broker; give a path such as /run/chat"
         )
     options = {"listen": "127.0.0.1:0", **options}
-    if "tls" not in options:
-        options["tls"] = rapid.TLS.from_environment(required=False)
     if directory is not None:
         options["seeds"] = discovery.directory(directory)
     rapid.Cluster(**options)

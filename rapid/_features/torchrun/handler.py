@@ -18,6 +18,7 @@ from rapid._base.concurrency.threads import call_on_thread, start_loop
 from rapid._features.torchrun.options import Options
 from rapid._features.torchrun.rounds import ClosedError, Group, Rounds, logger
 from rapid._member.runtime.services.process import is_local
+from rapid._member.seeding.own_host import is_loopback
 
 EXIT_BARRIER = "torchelastic/agent/terminal_state/num_members"
 """The key that exists in the store once the workers of a node have finished."""
@@ -41,8 +42,6 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
         if not logging.getLogger().handlers:  # torchrun configures only its own loggers
             logger.addHandler(handler := logging.StreamHandler())
             handler.setFormatter(logging.Formatter("rapid: %(levelname)s: %(message)s"))
-        if options.ignores_secret:
-            logger.warning("the secret in the environment is ignored: tls_ca takes precedence")
         if len(options.seeds) < 3:
             logger.warning("with fewer than 3 endpoints, their failure keeps new nodes from joining this job")
         self._options, self._loop = options, start_loop("rapid torchrun")
@@ -136,6 +135,8 @@ async def _bind(options: Options, local: str | None) -> Rounds:
     """
     first, given = options.seeds[0], options.member
     wildcard, own = "::" if ":" in first.host else "0.0.0.0", rapid.Endpoint(local, 0) if local else "auto"
+    if all(is_loopback(seed.host) for seed in options.seeds):  # a job on one machine needs no secret
+        wildcard = first.host
     # a machine may resolve its own name to a loopback address, so only an address says where to listen
     endpoints: list[dict[str, Any]] = [
         {"listen": seed if seed.host in (address, "localhost") else (wildcard, seed.port), "advertise": seed}

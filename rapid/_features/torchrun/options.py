@@ -4,7 +4,7 @@ import os
 import re
 from collections.abc import Mapping
 from dataclasses import fields
-from typing import Any
+from typing import Any, Literal
 
 import rapid
 from rapid._member.parsing import parse_address, unquote
@@ -13,7 +13,7 @@ from rapid.errors import EndpointError
 
 _TIMEOUTS = {"timeout": 600, "last_call_timeout": 30, "close_timeout": 30, "read_timeout": 60}
 _MEMBER = ("listen", "advertise", "votes", "merge", "bootstrap_expect", "cluster_id", "cluster_name", "state")
-_TLS = ("secret_file", *(f"tls_{field.name}" for field in fields(rapid.TLS)))
+_TLS = ("tls", "secret_file", *(f"tls_{field.name}" for field in fields(rapid.TLS)))
 _KEYS = ("join_timeout", *_TIMEOUTS, *_MEMBER, *_TLS, "settings")
 _SETTINGS = {field.name for field in fields(rapid.Settings)}
 _TRUTH = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
@@ -49,9 +49,6 @@ class Options:
             f"--nnodes {self.min_nodes}:{self.max_nodes} and lease={self.member['settings'].lease:g}s"
         )
         """The options that must be equal on all nodes."""
-        is_set = any(os.environ.get(name) for name in ("RAPID_SECRET", "RAPID_SECRET_FILE"))
-        self.ignores_secret = is_set and "tls_ca" in given
-        """Whether certificate files take precedence over a secret in the environment."""
 
 
 def _parse_endpoint(text: str) -> rapid.Endpoint:
@@ -65,14 +62,18 @@ def _parse_endpoint(text: str) -> rapid.Endpoint:
     return endpoint
 
 
-def _create_tls(given: Mapping[str, Any]) -> rapid.TLS | None:
+def _create_tls(given: Mapping[str, Any]) -> rapid.TLS | Literal[False] | None:
     files = {key.removeprefix("tls_"): value for key, value in given.items() if key.startswith("tls_")}
+    if given.get("tls") is False:
+        if others := given.keys() & _TLS[1:]:
+            raise rapid.SettingsError(min(others), "not allowed with tls=false; give one of them")
+        return False
     if "secret_file" in given:
         if files:
             raise rapid.SettingsError("secret_file", f"not allowed with tls_{min(files)}; give one of them")
         return rapid.TLS.from_secret_file(os.path.expanduser(unquote(given["secret_file"])))
     if not files:
-        return rapid.TLS.from_environment(required=False)
+        return rapid.TLS.from_environment(required="tls" in given)
     if not {"ca", "certificate", "key"} <= files.keys():
         raise rapid.SettingsError("tls", "incomplete; give tls_ca, tls_certificate and tls_key together")
     return rapid.TLS(**files)
@@ -90,7 +91,7 @@ def _convert(key: str, text: str) -> Any:
         if not 0 <= (seconds := require_seconds(key, text)) < 86400:
             raise rapid.SettingsError(key, f"{text!r}: expected 0 or more, and less than a day")
         return seconds
-    if key in ("votes", "merge", "tls_mutual", "tls_verify_address"):
+    if key in ("votes", "merge", "tls", "tls_mutual", "tls_verify_address"):
         if text.lower() not in _TRUTH:
             raise rapid.SettingsError(key, f"{text!r}: expected true or false")
         return _TRUTH[text.lower()]

@@ -112,7 +112,7 @@ class Driver:
                 self._proofs = DirectoryProofs(self._registration, seeds.path, options.cluster_name)
             seeds = self._registration
         # a certificate contains the name that was dialled, and not the addresses behind it
-        as_written = options.tls is not None and options.tls.server_name is None
+        as_written = options.tls.server_name is None if options.tls else False
         timeout, wait = lookup_timeout(options.settings), options.witness_wait
         self._discovery: Discovery | None = None
         if isinstance(seeds, Witnessing) and wait is not None:

@@ -20,11 +20,11 @@ IN_USE = (errno.EADDRINUSE, errno.EACCES)
 """The errors of an address that is in use. EACCES is for Windows; elsewhere it concerns privileged ports."""
 
 
-async def try_bind(listen: Endpoint) -> None:
+async def try_bind(listen: Endpoint) -> list[str]:
     """Bind the address and free it again, because gRPC prints the reason of a failure only on standard error.
 
-    A name may have several addresses. At least one of them must belong to this machine, and none may be in
-    use: gRPC accepts any that it can bind, and peers would reach another process at the others.
+    Return the host's IP addresses. At least one of them must belong to this machine, and none may be in use:
+    gRPC accepts any that it can bind, and peers would reach another process at the others.
     """
     try:
         try:
@@ -41,8 +41,10 @@ async def try_bind(listen: Endpoint) -> None:
             raise (in_use or problems)[0]
     except (OSError, UnicodeError) as error:
         raise BindError(f"cannot listen on {listen}: {explain_failure(error)}") from error
+    addresses = [str(at[4][0]) for at in found]
     if sys.platform == "darwin" and listen.port:
-        await _warn_if_shared(listen, [str(at[4][0]) for at in found])
+        await _warn_if_shared(listen, addresses)
+    return addresses
 
 
 async def _warn_if_shared(listen: Endpoint, addresses: list[str]) -> None:

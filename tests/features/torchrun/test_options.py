@@ -87,6 +87,15 @@ def test_the_secret_comes_from_the_environment_or_a_file_and_never_from_an_argum
     assert secret not in str(caught.value)
 
 
+def test_tls_can_be_turned_off_or_required(monkeypatch):
+    with pytest.raises(SettingsError, match="RAPID_SECRET: not set"):
+        Options("job", "a", (1, 1), {"tls": "true"})
+    with pytest.raises(SettingsError, match="secret_file: not allowed with tls=false"):
+        Options("job", "a", (1, 1), {"tls": "false", "secret_file": "secret"})
+    monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
+    assert Options("job", "a", (1, 1), {"tls": "false"}).member["tls"] is False
+
+
 def test_the_entry_point_loads_nothing_of_the_library():
     project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
     target = project["entry-points"]["torchrun.handlers"]["rapid"]

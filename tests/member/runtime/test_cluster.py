@@ -231,7 +231,7 @@ async def test_several_readers_at_once() -> None:
 
 
 async def test_advertise_differs_from_listen() -> None:
-    async with Cluster("0.0.0.0:0", advertise="127.0.0.1:0") as a:
+    async with Cluster("0.0.0.0:0", advertise="127.0.0.1:0", tls=False) as a:
         assert a.endpoint.host == "127.0.0.1"
         async with Cluster(ANY, seeds=[a.endpoint]) as b:
             assert a.endpoint in b.view

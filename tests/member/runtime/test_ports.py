@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import os
 import socket
@@ -55,8 +54,8 @@ def test_a_second_member_is_refused(first: str, second: str) -> None:
 
 
 def test_a_port_that_is_taken_after_it_was_tried_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def try_nothing(_: Endpoint) -> None:
-        await asyncio.sleep(0)
+    async def try_nothing(_: Endpoint) -> list[str]:
+        return []
 
     @on_library_loop
     async def test() -> None:

@@ -38,7 +38,7 @@ async def detect(listen, seeds):
         return next(answers)
     settings = rapid.Settings.local(join_timeout=20 if seeds == "late" else 1)
     seeds = late if seeds == "late" else seeds
-    cluster = rapid.Cluster(listen, advertise="auto", seeds=seeds, settings=settings)
+    cluster = rapid.Cluster(listen, advertise="auto", seeds=seeds, settings=settings, tls=False)
     try:
         return (await cluster.bind()).host
     except rapid.BindError as error:
@@ -47,8 +47,8 @@ async def detect(listen, seeds):
         await cluster.close()
 
 async def join(listen, seed):
-    async with rapid.Cluster(listen, advertise="auto", seeds=[seed]):
-        async with rapid.Cluster("0.0.0.0:0", advertise="auto", seeds=[seed]) as second:
+    async with rapid.Cluster(listen, advertise="auto", seeds=[seed], tls=False):
+        async with rapid.Cluster("0.0.0.0:0", advertise="auto", seeds=[seed], tls=False) as second:
             return [member.endpoint.host for member in second.view.members]
 
 async def main():

@@ -43,7 +43,8 @@ class Peer:
         self.messages: list[Message] = []
         self.batches: list[int] = []
         self.failures: list[tuple[Endpoint, bool]] = []
-        self.transport = Transport(settings or Settings.lan(), self._received, self._failed, self.stats, tls)
+        settings = settings or Settings.lan()
+        self.transport = Transport(settings, self._received, self._failed, self.stats, tls or False)
         self.echo = echo
 
     def _received(self, messages: list[Message], token: Hashable) -> None:

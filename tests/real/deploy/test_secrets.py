@@ -82,7 +82,7 @@ def start(tmp_path, monkeypatch):
         (command,) = unit["ExecStart"]
         arguments = command.replace("${LISTEN}", "10.0.0.7:7400").replace("$SEEDS", "").split()[2:]
         configure(parser := argparse.ArgumentParser())
-        return configured(given(parser.parse_args(arguments)), None, pytest.fail).tls()
+        return configured(given(parser.parse_args(arguments)), None, pytest.fail).create_tls()
 
     return start
 
@@ -112,7 +112,7 @@ def test_the_unit_fails_without_one_of_its_files(start, tmp_path, name, content)
 def test_the_agent_of_the_image_refuses_an_empty_or_unexpanded_secret(monkeypatch, variable, value):
     monkeypatch.setenv(variable, value)
     with pytest.raises(TLSError):
-        configured({"listen": "10.0.0.7:7400"}).tls()
+        configured({"listen": "10.0.0.7:7400"}).create_tls()
 
 
 @pytest.mark.parametrize("value", [None, *UNUSABLE])

@@ -23,7 +23,7 @@ from rapid._tools.bench.network import Network
 from rapid.cli.demo import AT_ONCE
 
 PORT = 7400
-AGENT = (sys.executable, "-m", "rapid", "agent", "--json", "--exit-with-stdin")
+AGENT = (sys.executable, "-m", "rapid", "agent", "--json", "--exit-with-stdin", "--no-tls")
 FORMATION = 120.0
 """Seconds that the processes may take to start and to form a cluster."""
 SETTLING = 3.0

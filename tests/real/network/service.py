@@ -18,7 +18,7 @@ async def work(*_):
 
 
 async def main(hold=None, **options):
-    cluster = rapid.Cluster(**options, tls=rapid.TLS.from_environment())
+    cluster = rapid.Cluster(**options)
     async with (
         Admin(cluster, token=os.environ["RAPID_ADMIN_TOKEN"]).serve("0.0.0.0:7480"),
         cluster,

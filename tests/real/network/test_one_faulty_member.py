@@ -34,7 +34,7 @@ async def never(member):
     await asyncio.Event().wait()
 
 async def main():
-    async with rapid.Cluster(sys.argv[1], seeds=[sys.argv[2]], health_check=never) as cluster:
+    async with rapid.Cluster(sys.argv[1], seeds=[sys.argv[2]], health_check=never, tls=False) as cluster:
         async for _ in cluster.changes():
             pass
 
@@ -98,7 +98,7 @@ async def test_an_agent_whose_output_nobody_reads_has_no_other_removed(
     host, seed = cluster.hosts[FAULTY], f"{cluster.hosts[0].address}:{PORT}"
     reading, writing = os.pipe()
     fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, PIPE_SIZE)
-    options = ("-m", "rapid", "agent", "--json", "--seed", seed, "--listen")
+    options = ("-m", "rapid", "agent", "--json", "--no-tls", "--seed", seed, "--listen")
     unread = await begin(host, *options, f"{host.address}:{PORT + 1}", stdout=writing)
     os.close(writing)
     await cluster.until(lambda: sizes(cluster) == {6}, 30.0, lambda: f"it has not joined: {sizes(cluster)}")

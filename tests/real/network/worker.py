@@ -57,7 +57,8 @@ async def main(options, further_work=lambda cluster: nullcontext()):
         else:
             record(type(change).__name__, text=repr(change))
 
-    cluster = rapid.Cluster(**options)
+    plaintext = {} if rapid.__version__.startswith("0.12.") else {"tls": False}
+    cluster = rapid.Cluster(**plaintext | options)
     cluster.subscribe(changed)
     record("bound", endpoint=str(await cluster.bind()), library=str(Path(rapid.__file__).parents[1]))
     async with (

@@ -93,7 +93,7 @@ def test_all_that_tls_takes_can_be_said(tmp_path: Path) -> None:
     ]
     for options in said:
         fields = {f"tls_{name}": value for name, value in options.items()}
-        assert AgentConfig(listen="127.0.0.1:0", **files, **fields).tls() == TLS(**paths, **options)
+        assert AgentConfig(listen="127.0.0.1:0", **files, **fields).create_tls() == TLS(**paths, **options)
 
 
 def test_a_placement_that_nothing_shows_is_a_mistake() -> None:

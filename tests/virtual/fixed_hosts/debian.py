@@ -52,7 +52,7 @@ async def run_host(number):
         }
         settings = rapid.Settings.lan(join_timeout=6 if fails else 60)
         seeds = [f"{seed}:{port}" for seed in seeds]
-        member = rapid.Cluster(f"{host}:{port}", seeds=seeds, settings=settings, **options)
+        member = rapid.Cluster(f"{host}:{port}", seeds=seeds, settings=settings, tls=False, **options)
         try:
             await members.enter_async_context(member)
             view = member.view if fails else await member.wait_for(3, timeout=60)

@@ -35,6 +35,7 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("--join-timeout", type=float, default=30.0, metavar="SECONDS")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="change a setting")
     parser.add_argument("--no-vote", action="store_true", help="take no part in the agreement on views")
+    parser.add_argument("--no-tls", action="store_const", const=False, dest="tls", help="do not encrypt")
     parser.add_argument("--cluster-name", metavar="NAME")
     parser.add_argument("--bootstrap-expect", type=int, metavar="N")
     parser.add_argument("--witness", action="store_true", help="treat the seeds as the list of all replicas")
@@ -49,7 +50,7 @@ def _set_up(options: argparse.Namespace) -> dict[str, Any]:
 
     arguments = {
         "seeds": rapid.discovery.witness(list_replicas) if options.witness else options.seed,
-        "tls": options.secret_file and rapid.TLS.from_secret_file(options.secret_file),
+        "tls": rapid.TLS.from_secret_file(options.secret_file) if options.secret_file else options.tls,
         "cluster_name": options.cluster_name,
         "bootstrap_expect": options.bootstrap_expect,
     }

@@ -1,4 +1,4 @@
-"""TLS between whole members: who joins, who does not, and what is warned of."""
+"""TLS between whole members: who joins, and who does not."""
 
 from __future__ import annotations
 
@@ -7,18 +7,14 @@ from pathlib import Path
 import grpc
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from structlog.testing import capture_logs
 
 import rapid
 from rapid import TLS, Cluster, Endpoint, Member, Settings, TLSError, ViewChange
-from rapid._member.transport.transport import PLAINTEXT
 from rapid.detection.alert import Alert, Status
-from rapid.errors import BindError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId
 from rapid.protocol.messages import GossipBatch
 from tests.member.transport.authority import CertificateAuthority
-from tests.member.transport.test_transport import Peer, peer
 from tests.support.joining import fail_to_join
 from tests.support.library_loop import on_library_loop
 from tests.support.waiting import until
@@ -136,35 +132,6 @@ async def test_certificates_that_went_bad_before_the_start(authority: Certificat
     files["key"].unlink()
     with pytest.raises(TLSError, match="^key: .*No such file"):
         await cluster.start()
-
-
-@pytest.mark.parametrize(
-    ("listen", "warnings"),
-    [("0.0.0.0", 1), ("127.0.0.1", 0), ("127.8.8.8", 0), ("localhost", 0), ("::1", 0)],
-)
-@on_library_loop
-async def test_plaintext_beyond_this_machine_warns_once(listen: str, warnings: int) -> None:
-    with capture_logs() as logs:
-        try:
-            async with peer(Endpoint(listen, 0)) as b, peer() as a:
-                for _ in range(2):
-                    here = Endpoint("127.0.0.1" if listen == "0.0.0.0" else listen, b.me.port)
-                    a.say(here)
-                await until(lambda: b.messages)
-        except BindError:
-            pytest.skip("this machine has no IPv6")
-    told = [entry for entry in logs if entry["event"] == PLAINTEXT]
-    assert len(told) == warnings
-    assert all(entry["log_level"] == "warning" and entry["listen"].startswith(listen) for entry in told)
-
-
-@on_library_loop
-async def test_tls_does_not_warn(authority: CertificateAuthority) -> None:
-    with capture_logs() as logs:
-        member = Peer(tls=authority.tls())
-        await member.transport.bind(Endpoint("0.0.0.0", 0))
-        await member.transport.close()
-    assert logs == []
 
 
 async def test_files_as_windows_saves_them(authority: CertificateAuthority) -> None:

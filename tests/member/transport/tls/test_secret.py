@@ -17,11 +17,10 @@ import pytest
 from cryptography import x509
 from structlog.testing import capture_logs
 
-from rapid import TLS, Cluster, Endpoint, Settings, SettingsError, TLSError
+from rapid import TLS, Cluster, Settings, SettingsError, TLSError
 from rapid._member.transport.tls import Material, load
 from rapid._member.transport.tls.credentials import Credentials
 from rapid._member.transport.tls.secret import list_doubts, parse_secrets
-from tests.member.transport.test_transport import Peer
 from tests.support.joining import fail_to_join
 from tests.support.library_loop import on_library_loop
 from tests.support.processes import run_command, run_python
@@ -210,21 +209,6 @@ def test_no_error_quotes_a_secret(mistake):
     printed = "".join(traceback.format_exception(caught.value))
     assert OLD[:12] not in printed
     assert NEW[:12] not in printed
-
-
-@pytest.mark.parametrize(
-    ("variable", "value"), [("RAPID_SECRET", OLD), ("RAPID_SECRET", ""), ("RAPID_SECRET_FILE", "")]
-)
-@on_library_loop
-async def test_an_open_port_beside_a_secret_in_the_environment_says_what_is_missing(
-    monkeypatch, variable, value
-):
-    monkeypatch.setenv(variable, value)
-    with capture_logs() as logs:
-        member = Peer()
-        await member.transport.bind(Endpoint("0.0.0.0", 0))
-        await member.transport.close()
-    assert "needs tls=rapid.TLS.from_environment()" in logs[0]["consequence"]
 
 
 def test_a_missing_package_names_the_extra(monkeypatch):
