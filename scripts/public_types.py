@@ -12,6 +12,8 @@ import subprocess
 import sys
 from typing import Any
 
+from docs.generate.source import resolve
+
 MODULES = (
     "rapid",
     "rapid.blocking",
@@ -43,8 +45,14 @@ def public_names() -> tuple[str, ...]:
             found = getattr(module, name)
             names.add(f"{module.__name__}.{name}")
             if isinstance(found, type):
-                names.add(f"{found.__module__}.{found.__qualname__}")
+                # __module__ names the public module, but pyright reports a class where it is defined
+                names.add(f"{_find_home(module.__name__, name)}.{found.__qualname__}")
     return tuple(sorted(names))
+
+
+def _find_home(module: str, name: str) -> str:
+    definition = resolve(module, name)
+    return module if definition is None else definition.module
 
 
 def incomplete(symbols: list[dict[str, Any]], public: tuple[str, ...]) -> list[str]:

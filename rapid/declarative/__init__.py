@@ -8,6 +8,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from rapid._base.values import name_exports
 from rapid.declarative.errors import DataError, Infeasible, PolicyError, SolveTimeout, Superseded
 from rapid.declarative.placed import Placed
 from rapid.errors import MissingExtraError
@@ -51,3 +52,4 @@ __all__ = [
     "Superseded",
     "placed_shards",
 ]
+name_exports(__name__)

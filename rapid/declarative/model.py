@@ -11,6 +11,7 @@ from sqlglot import exp
 
 from rapid._base.concurrency.originals import monotonic
 from rapid._base.log import log
+from rapid._base.values import named_in
 from rapid.declarative.connections import Connection, adapt
 from rapid.declarative.database import PREFIX
 from rapid.declarative.errors import DataError, PolicyError
@@ -26,6 +27,7 @@ from rapid.declarative.tables import Relation, Snapshot, read_relation
 from rapid.durations import Duration, require_seconds
 
 
+@named_in("rapid.declarative")
 class Model:
     """A policy, compiled for the tables of a database.
 

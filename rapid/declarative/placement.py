@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
+from rapid._base.values import named_in
 from rapid._features.work.thread_calls import keep_block_open
 from rapid._member.runtime.services.lease_rules import is_idle
 from rapid.declarative.connections import Connection, adapt
@@ -25,6 +26,7 @@ KEPT = 8
 """The number of plans whose moves are kept, so that a lagging member can reconstruct its view's placement."""
 
 
+@named_in("rapid.declarative")
 class Placement:
     """Applies a policy to each view, and writes the plans into a database that all members share.
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from rapid._base.values import named_in
 from rapid.declarative.connections import Connection, adapt
 from rapid.declarative.database import quoted
 from rapid.declarative.errors import DataError
 
 
+@named_in("rapid.declarative")
 @dataclass(frozen=True)
 class Move:
     """A change of one decided value."""
@@ -29,6 +31,7 @@ class Move:
     """
 
 
+@named_in("rapid.declarative")
 @dataclass(frozen=True)
 class Objective:
     """The value of one MAXIMIZE in a plan."""
@@ -46,6 +49,7 @@ class Objective:
         return self.bound is not None and self.value >= self.bound
 
 
+@named_in("rapid.declarative")
 @dataclass(frozen=True)
 class Plan:
     """Values for all decisions that satisfy all constraints."""

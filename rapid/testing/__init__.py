@@ -5,6 +5,7 @@ pytest, put ``pytest_plugins = ["rapid.testing.fixtures"]`` in ``conftest.py``: 
 ``--rapid-seeds`` and the fixture ``rapid_network``.
 """
 
+from rapid._base.values import name_exports
 from rapid.testing.engine.escapes import LeftSimulation
 from rapid.testing.faults import ActiveFault, Fault
 from rapid.testing.network import Network
@@ -23,3 +24,4 @@ __all__ = [
     "WebServer",
     "virtual",
 ]
+name_exports(__name__)

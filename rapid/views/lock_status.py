@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from rapid._base.values import public_value
+from rapid._base.values import named_in, public_value
 
 
+@named_in("rapid")
 @public_value
 @dataclass(frozen=True, slots=True)
 class LockStatus:

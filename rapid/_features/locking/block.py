@@ -9,6 +9,7 @@ from typing import Self, cast
 
 from rapid._base.arguments import require_bool
 from rapid._base.concurrency.mailbox import Mailbox
+from rapid._base.values import named_in
 from rapid._features.locking.body import Body
 from rapid._features.locking.claims import HeldLock
 from rapid._features.locking.service import Service
@@ -21,6 +22,7 @@ from rapid.durations import Duration, require_finite_seconds
 from rapid.errors import SettingsError
 
 
+@named_in("rapid")
 class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(...)
     """Named distributed locks, shared by the members that have entered this context manager::
 

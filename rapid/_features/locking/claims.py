@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING
 from rapid._base.concurrency.mailbox import Mailbox
 from rapid._base.concurrency.originals import RLock
 from rapid._base.log import log
+from rapid._base.values import named_in
 from rapid._features.locking.wire import BUSY, PARK, Listed, Poll, Report, Stamp, Verdict
 from rapid._features.work.on_thread import Stop
 from rapid._features.work.state import END_BEFORE
@@ -57,6 +58,7 @@ WARN_AFTER = 5.0
 """Seconds between the warnings that an exiting context is still waiting for its lock holders."""
 
 
+@named_in("rapid")
 class HeldLock(Lease):
     """A lock that this member holds. It is also a :class:`Lease`, which becomes invalid on release."""
 

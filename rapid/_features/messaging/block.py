@@ -16,6 +16,7 @@ from rapid._base.concurrency.calling import attempt
 from rapid._base.concurrency.tasks import is_cancelled
 from rapid._base.isolation import isolate
 from rapid._base.log import log
+from rapid._base.values import named_in
 from rapid._features.messaging.exchange import Exchange
 from rapid._features.messaging.grace import Grace
 from rapid._features.messaging.inbox import Inbox
@@ -67,6 +68,7 @@ def require_name(field: str, name: object, prefix: str = "") -> None:
         raise SettingsError(field, f"expected a printable string of at most {limit} bytes, got {name!r:.80}")
 
 
+@named_in("rapid")
 class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)
     """Publish messages and send requests to the members on a topic. No lease or quorum is needed::
 

@@ -25,6 +25,7 @@ from typing import Any, Self, TypeVar
 from rapid._base.concurrency.futures import resolve, uncancellable_future
 from rapid._base.concurrency.originals import RLock
 from rapid._base.log import log
+from rapid._base.values import named_in
 from rapid._member.runtime.causes import explain_error
 from rapid._member.runtime.conditions import Conditions
 from rapid._member.runtime.journal import Journal
@@ -316,6 +317,7 @@ class Reader:
                 self._feed.awaited.discard(self)
 
 
+@named_in("rapid")
 class Changes(Reader):
     """An asynchronous iterator over changes, in order. Use it with one reader, on one event loop at a time.
 

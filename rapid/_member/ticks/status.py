@@ -5,10 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
-from rapid._base.values import public_value
+from rapid._base.values import named_in, public_value
 from rapid.overlay.member import Endpoint
 
 
+@named_in("rapid")
 @public_value
 @dataclass(frozen=True, slots=True)
 class ScheduleStatus:

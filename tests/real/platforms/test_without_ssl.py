@@ -59,7 +59,7 @@ def test_an_agent_names_the_remedy(options: tuple[str, ...], env: dict[str, str]
 
 def test_a_module_that_needs_it_through_another_names_the_remedy(env: dict[str, str], tmp_path: Path) -> None:
     done = run("-c", "import rapid.integrations.prometheus", env=env, directory=tmp_path)
-    assert "\nrapid.errors.MissingExtraError: " in done.stderr
+    assert "\nrapid.MissingExtraError: " in done.stderr
     assert BUILD in done.stderr
 
 
