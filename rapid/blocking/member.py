@@ -80,7 +80,7 @@ class Cluster:
         tls: TLS | Literal[False] | None = None,
         rejoin: bool = True,
         merge: bool | None = None,
-        bootstrap_expect: int = 1,
+        bootstrap_expect: int | None = None,
         cluster_id: str | None = None,
         cluster_name: str = "",
         state: str | PathLike[str] | None = None,

@@ -26,6 +26,8 @@ class NodeOptions:
     rejoin: bool = True
     merge: bool | None = None
     bootstrap_expect: int = 1
+    implies_expect: bool = False
+    """Whether ``bootstrap_expect`` follows from the seeds, because the application has given none."""
     cluster_id: ClusterId | None = None
     cluster_name: str = ""
     checks: bool = False

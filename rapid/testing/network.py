@@ -94,7 +94,8 @@ class Network:
 
         Args:
             listen: Its address; by default a new one. Give the address of a crashed member to restart it.
-            options: Further arguments of :class:`rapid.Cluster`.
+            options: Further arguments of :class:`rapid.Cluster`. ``bootstrap_expect`` is 1 unless given, so
+                that members can start one by one.
         """
         listen = self.address() if listen is None else listen
         self._host(listen)
@@ -194,7 +195,7 @@ class Network:
             self._switch.close()
 
     async def _join(self, listen: str | Endpoint, options: dict[str, Any]) -> Cluster:
-        cluster = Cluster(listen, **{"settings": self.settings, **options})
+        cluster = Cluster(listen, **{"settings": self.settings, "bootstrap_expect": 1, **options})
         await cluster.bind()
         self._clusters.append(cluster)
         await cluster.start()

@@ -186,6 +186,8 @@ class VirtualNetwork(ConnectionFaults, Network):
         for address in addresses:
             state = self._locate_state(self._host(address)) if durable else None
             given = {"seeds": addresses, "settings": self.settings, "state": state, **options}
+            if count == 1:
+                given.setdefault("bootstrap_expect", 1)
             create = partial(create_app, partial(Cluster, address, **given))
             servers.append(self._install(WebServer(self, address, create)))
         await await_health(self, addresses, 120.0, "the replicas have not started")

@@ -243,7 +243,7 @@ async def seeds(network, member, make):
 @register(PLACES)
 async def witness(network, member, make):
     address = network.address()
-    async with rapid.Cluster(address, seeds=rapid.discovery.witness(make([address]))):
+    async with rapid.Cluster(address, seeds=rapid.discovery.witness(make([address]), wait=14)):
         await asyncio.Future()
 
 

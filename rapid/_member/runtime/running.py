@@ -22,6 +22,8 @@ class RunningMember(Protocol):
     ``use_lease``, ``release`` and ``has_stopped_work`` need the library's thread.
     """
 
+    founds_alone: bool
+
     @property
     def node_id(self) -> NodeId: ...
     @property

@@ -22,7 +22,8 @@ from rapid._member.seeding.own_host import Listener, is_local, is_own_name
 from rapid._member.seeding.own_host import is_wildcard as is_wildcard
 from rapid._member.transport import resolver
 from rapid._member.transport.resolver import LookUp, explain_delay, explained, is_address
-from rapid.errors import EndpointError
+from rapid.consensus.quorum import classic_quorum
+from rapid.errors import EndpointError, SettingsError
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.protocol.reasons import Cause, Reason
 from rapid.protocol.recovery import search
@@ -59,6 +60,10 @@ class _StaticProvider:
 
     async def __call__(self) -> tuple[Endpoint, ...]:
         return self.seeds
+
+
+class NameProvider(_StaticProvider):
+    """A provider of one name, which stands for a changing set of hosts."""
 
 
 @dataclass(frozen=True)
@@ -167,7 +172,7 @@ def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
     ``join_attempt_timeout``. Once a seed has answered late or reported a mass join, a joiner with a short
     list waits up to 4 s for each seed.
 
-    With ``bootstrap_expect``, a seed may omit its own address if the other seeds list it.
+    Unless ``bootstrap_expect`` is 1, a seed may omit its own address if the other seeds list it.
 
     **A load balancer as the seed.** Members open a new connection to the balancer for each request, so that
     they reach different replicas. In a small cluster, each opens about two a second.
@@ -184,6 +189,20 @@ def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
         EndpointError: A seed is not a valid address, has port 0, or is a wildcard address.
     """
     return _StaticProvider(as_seeds(seeds))
+
+
+def count_majority(provider: SeedProvider | None) -> int:
+    """Return a majority of a fixed list of seeds. Raise :class:`SettingsError` for a list that can change."""
+    if provider is None:
+        return 1
+    if type(provider) is _StaticProvider:
+        return classic_quorum(len(set(map(normalize_address, provider.seeds))))
+    raise SettingsError(
+        "bootstrap_expect",
+        "missing; seeds that are looked up may be incomplete, so processes could found separate clusters;"
+        " give a majority of the voters, as in bootstrap_expect=2 (--bootstrap-expect 2) for three, or use"
+        " discovery.witness() (--witness)",
+    )
 
 
 class Discovery:

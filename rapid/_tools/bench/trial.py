@@ -247,6 +247,7 @@ class Trial:
         seeds = self._seeds
         if self.peer.needs_seed_file(self._joining):
             seeds, options = [], [*options, f"--seed-file={self.deployment.data / 'seeds'}"]
+            options.append("--witness-wait=14")  # nothing caches the file
         command = self.peer.command(address, seeds, *options)
         return await self._launch(address, role, command, address)
 

@@ -70,6 +70,7 @@ class Driver:
         self.environment = MACHINE
         self.share_deadline = self.guard_renewals = lambda: None
         self.has_stopped_work = lambda node_id: False
+        self.founds_alone = False
         self.explain_lapse = lambda: "no renewal came in time"
 
     def call(self, function: Callable[[], object]) -> None:

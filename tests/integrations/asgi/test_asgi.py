@@ -44,7 +44,11 @@ class Replica:
         self.counters: dict[int, int] = {}
         self.events: list[str] = []
         self.cluster = rapid.Cluster(
-            network.address(), seeds=seeds, settings=SETTINGS, metadata={"url": f"http://{name}:8000"}
+            network.address(),
+            seeds=seeds,
+            bootstrap_expect=1,
+            settings=SETTINGS,
+            metadata={"url": f"http://{name}:8000"},
         )
         self.app = FastAPI(lifespan=self._live)
         options.pop("routes", lambda _: None)(self)

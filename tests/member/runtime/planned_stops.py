@@ -106,7 +106,7 @@ def check(folder, seed, counts, silent, way, offset, extra):
             if extra == "state":
                 options["state"] = folder / str(number)
             elif extra == "witness":
-                options["seeds"] = rapid.discovery.witness(look_up)
+                options["seeds"] = rapid.discovery.witness(look_up, wait=14)
             elif extra == "directory":
                 options["seeds"] = rapid.discovery.directory(folder)
             service.start(address, **options)

@@ -143,7 +143,9 @@ async def test_the_names_of_seeds_are_resolved_anew_at_each_try(names: Names) ->
     async with AsyncExitStack() as stack:
         a = await member(stack, V4)
         names.addresses["cache.example"] = ["192.0.2.1"]
-        b = Cluster(V4, seeds=discovery.dns("cache.example", a.endpoint.port), settings=LOCAL)
+        b = Cluster(
+            V4, bootstrap_expect=1, seeds=discovery.dns("cache.example", a.endpoint.port), settings=LOCAL
+        )
         starting = asyncio.create_task(b.start())
         await until(lambda: len(names.asked) > 1)
         assert not starting.done()
@@ -181,7 +183,7 @@ async def test_a_file_that_comes_later(tmp_path: Path) -> None:
     path = tmp_path / "seeds"
     async with AsyncExitStack() as stack:
         a = await member(stack, V4)
-        b = Cluster(V4, seeds=discovery.file(path), settings=LOCAL)
+        b = Cluster(V4, seeds=discovery.file(path), bootstrap_expect=1, settings=LOCAL)
         starting = asyncio.create_task(b.start())
         await until(lambda: b.stats[FAILED] > 1)
         path.write_text(f"{a.endpoint}  # it\n")

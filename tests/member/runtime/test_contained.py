@@ -149,7 +149,7 @@ async def test_a_seed_provider_may_raise_anything(error: type[BaseException]) ->
                 raise error
             return [founder.endpoint]
 
-        async with Cluster(ANY, seeds=provide, settings=LOCAL) as joiner:
+        async with Cluster(ANY, bootstrap_expect=1, seeds=provide, settings=LOCAL) as joiner:
             assert joiner.view.size == 2
             assert joiner.stats["seed_lookups_failed"] == 2
 

@@ -61,7 +61,7 @@ async def test_what_is_told_of_another_cluster(capsys: pytest.CaptureFixture[str
         other = await member(stack, V4, settings=curious)
         await member(stack, V4, [other.endpoint], settings=curious)
         there = other.view.cluster_id
-        one = rapid.Cluster(V4, seeds=provide, settings=curious)
+        one = rapid.Cluster(V4, bootstrap_expect=1, seeds=provide, settings=curious)
         stack.push_async_callback(one.close)
         await one.bind()
         seeds.append(str(one.endpoint))

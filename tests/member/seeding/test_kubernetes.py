@@ -386,7 +386,10 @@ def test_a_bad_argument_is_refused(server, name, value):
 
 @pytest.mark.parametrize("wrap", [lambda provider: provider, discovery.witness], ids=["seeds", "witness"])
 async def test_members_find_each_other(server, wrap):
-    members = [rapid.Cluster("127.0.0.1:0", seeds=wrap(server.provider(port="rapid"))) for _ in range(2)]
+    members = [
+        rapid.Cluster("127.0.0.1:0", seeds=wrap(server.provider(port="rapid")), bootstrap_expect=1)
+        for _ in range(2)
+    ]
     try:
         for member in members:
             await member.bind()

@@ -163,7 +163,8 @@ async def test_srv_targets_are_resolved_by_the_given_server(names, tmp_path, how
             member = rapid.Cluster(
                 f"127.0.0.1:{port}",
                 advertise=f"{name}:{port}" if options else None,
-                seeds=discovery.witness(seeds) if how == "witness" else seeds,
+                seeds=discovery.witness(seeds, wait=14) if how == "witness" else seeds,
+                bootstrap_expect=1,
                 settings=rapid.Settings.local(),
                 **options,
             )

@@ -33,10 +33,10 @@ class Replicas:
                 self.owners.remove(task)
 
         async def main(address):
-            seeds = rapid.discovery.witness(self.look_up) if has_witness else self.look_up
+            seeds = rapid.discovery.witness(self.look_up, wait=14) if has_witness else self.look_up
             with suppress(rapid.JoinError):
                 async with rapid.Cluster(
-                    address, **{"seeds": seeds, "cluster_name": "shop", **options}
+                    address, **{"seeds": seeds, "cluster_name": "shop", "bootstrap_expect": 1, **options}
                 ) as one:
                     self.members[address] = one
                     if works:

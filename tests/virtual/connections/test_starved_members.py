@@ -66,7 +66,7 @@ async def test_a_member_that_cannot_ask_its_witness_loses_its_work(network) -> N
                 raise OSError("no answer")
             return addresses
 
-        return network.add(address, app=service, seeds=rapid.discovery.witness(listed))
+        return network.add(address, app=service, seeds=rapid.discovery.witness(listed, wait=14))
 
     a, b, c = await asyncio.gather(*map(add, addresses))
     await network.until(lambda: service.runs_on([a, b, c]))
@@ -89,7 +89,7 @@ async def test_nobody_is_removed_while_no_member_gets_a_lease(network) -> None:
     async def listed():
         return answer
 
-    seeds = rapid.discovery.witness(listed)
+    seeds = rapid.discovery.witness(listed, wait=14)
     members = await asyncio.gather(*(network.add(one, app=service, seeds=seeds) for one in addresses))
     await network.until(lambda: service.runs_on(members))
     answer.clear()

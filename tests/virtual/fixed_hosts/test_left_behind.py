@@ -28,7 +28,10 @@ async def test_workers_that_have_lost_their_seed_stay_stopped(network, listed, l
             finally:
                 owners.discard(address)
 
-        async with rapid.Cluster(address, seeds=look_up) as one, rapid.singleton(one, job, exclusive=True):
+        async with (
+            rapid.Cluster(address, seeds=look_up, bootstrap_expect=1) as one,
+            rapid.singleton(one, job, exclusive=True),
+        ):
             await asyncio.Event().wait()
 
     for address in (link, *older):

@@ -32,7 +32,7 @@ class Service:
             finally:
                 self.running.remove(shard)
 
-        cluster = self.clusters[address] = rapid.Cluster(address, seeds=self.look_up)
+        cluster = self.clusters[address] = rapid.Cluster(address, seeds=self.look_up, bootstrap_expect=1)
         async with cluster, rapid.shards(cluster, SHARDS, work):
             await asyncio.Event().wait()
 

@@ -178,7 +178,7 @@ class Deployment:
     # the pods' program
 
     def create_witness(self, look_up, pod):
-        return rapid.discovery.witness(look_up, wait=self.witness_wait)
+        return rapid.discovery.witness(look_up, wait=self.witness_wait or 14)
 
     async def _main(self, pod):
         async def work(shard, token):
@@ -197,7 +197,9 @@ class Deployment:
             return addresses if self.distort is None else self.distort(pod, addresses)
 
         seeds = self.create_witness(look_up, pod) if self.has_witness else look_up
-        pod.cluster = cluster = rapid.Cluster(pod.address, seeds=seeds, cluster_name="shop")
+        pod.cluster = cluster = rapid.Cluster(
+            pod.address, seeds=seeds, bootstrap_expect=1, cluster_name="shop"
+        )
         cluster.subscribe(pod.changes.append)
         pod.started_at = self.network.now
         async with cluster:

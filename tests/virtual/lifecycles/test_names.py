@@ -126,7 +126,7 @@ async def test_replicas_start_and_scale_behind_a_cache_without_a_restart(network
 )
 @virtual
 async def test_a_witness_prolongs_only_the_default_timeout(network, given, seconds):
-    seeds = discovery.witness(discovery.static([network.address()]))
+    seeds = discovery.witness(discovery.static([network.address()]), wait=14)
     with pytest.raises(rapid.JoinError):
         await rapid.Cluster(network.address(), seeds=seeds, settings=rapid.Settings.lan(**given)).start()
     assert network.now == pytest.approx(seconds, abs=1)

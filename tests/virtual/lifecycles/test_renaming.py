@@ -33,8 +33,10 @@ class Rollout:
                 self.running.remove((name, shard))
 
         async def main(address):
-            seeds = rapid.discovery.witness(self.look_up) if self._has_witness else self.look_up
-            cluster = rapid.Cluster(address, seeds=seeds, cluster_name=name, **self._options)
+            seeds = rapid.discovery.witness(self.look_up, wait=14) if self._has_witness else self.look_up
+            cluster = rapid.Cluster(
+                address, seeds=seeds, cluster_name=name, bootstrap_expect=1, **self._options
+            )
             with suppress(rapid.JoinError):
                 async with cluster, rapid.shards(cluster, SHARDS, work):
                     await asyncio.Event().wait()

@@ -166,7 +166,7 @@ async def a_member_without_a_witness_clears_nobody(network):
     """Its answers are those of 0.3.0, which lack the field."""
     old = await network.add(cluster_name="shop")
     address = network.address()
-    seeds = discovery.witness(discovery.static([old.endpoint, address]))
+    seeds = discovery.witness(discovery.static([old.endpoint, address]), wait=14)
     async with (
         rapid.Cluster(address, seeds=seeds, cluster_name="shop") as new,
         rapid.singleton(new, lambda token: asyncio.Event().wait(), exclusive=True),
@@ -195,7 +195,7 @@ async def an_outranked_cluster_asks_again_before_it_works(network):
         async def look_up():
             return lists[address]
 
-        cluster = rapid.Cluster(address, seeds=discovery.witness(look_up), cluster_name="shop")
+        cluster = rapid.Cluster(address, seeds=discovery.witness(look_up, wait=14), cluster_name="shop")
         async with cluster, rapid.singleton(cluster, lambda token: asyncio.Event().wait(), exclusive=True):
             members[address] = cluster
             await asyncio.Event().wait()
@@ -294,7 +294,7 @@ async def test_a_process_that_is_not_listed_says_so(network):
 
     address = network.address()
     with pytest.raises(rapid.JoinError, match=f"lists 10.0.0.1:7400, .* {address}"):
-        await rapid.Cluster(address, seeds=discovery.witness(others)).start()
+        await rapid.Cluster(address, seeds=discovery.witness(others, wait=14)).start()
 
 
 @pytest.mark.parametrize(

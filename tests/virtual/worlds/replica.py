@@ -80,6 +80,7 @@ class Replica:
         cluster = rapid.Cluster(
             self.host,
             seeds=world.seeds,
+            bootstrap_expect=1,  # so that a restarted seed founds second clusters
             settings=self.network.settings,
             state=state,
             votes=self.works,

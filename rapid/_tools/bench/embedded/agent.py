@@ -49,7 +49,7 @@ def _set_up(options: argparse.Namespace) -> dict[str, Any]:
         return list(options.seed)
 
     arguments = {
-        "seeds": rapid.discovery.witness(list_replicas) if options.witness else options.seed,
+        "seeds": rapid.discovery.witness(list_replicas, wait=14) if options.witness else options.seed,
         "tls": rapid.TLS.from_secret_file(options.secret_file) if options.secret_file else options.tls,
         "cluster_name": options.cluster_name,
         "bootstrap_expect": options.bootstrap_expect,

@@ -56,7 +56,10 @@ class Worker:
     async def run(self, **options):
         if self.world.plan.checks:
             options["self_check"] = rapid.SelfCheck(self._check, interval=0.5)
-        async with rapid.Cluster(self.address, **options) as self.cluster, asyncio.TaskGroup() as tasks:
+        async with (
+            rapid.Cluster(self.address, bootstrap_expect=1, **options) as self.cluster,
+            asyncio.TaskGroup() as tasks,
+        ):
             for kind in BLOCKS:
                 tasks.create_task(self._keep(kind))
             tasks.create_task(self._use())
