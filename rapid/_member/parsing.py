@@ -1,15 +1,14 @@
-"""Parses text as people write it, for arguments, variables and files alike.
+"""Parses the text of arguments, variables and files.
 
-Each function accepts the spellings that have one meaning, and raises ValueError for all others. The message
-names the cause; the caller adds the source.
+Each function accepts one syntax, and raises ValueError for all else. The message names the cause; the caller
+adds the source.
 """
 
 from __future__ import annotations
 
-import codecs
+import io
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
@@ -17,42 +16,27 @@ from rapid.durations import parse_seconds
 from rapid.errors import EndpointError
 from rapid.overlay.member import ADDRESSES_CACHED, Endpoint
 
-_MARKS = (
-    # the little-endian mark of UTF-32 begins with that of UTF-16
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
+QUOTES = "\"'`\u201c\u201d\u2018\u2019"
 _INVISIBLE = "\ufeff\u200b\u2060\x1a"
 """A byte order mark, spaces without a width, and the end-of-file mark of DOS."""
-_QUOTES = ('""', "''", "\u201c\u201d", "\u2018\u2019")
-_QUOTE = "\"'`\u201c\u201d\u2018\u2019"
-_ITEM = rf"[\[(]*[{_QUOTE}]?(\[[^\[\]:]*:[^\[\]]*\]:\d+|[^\[\](){_QUOTE}]*)[{_QUOTE}]?[\])]*"
-"""An item with the brackets and quotation marks of a list around it. Those of ``[::1]:7400`` belong to it."""
-_DECORATION = r"\s*((```|~~~)\w*|//.*|---|\.\.\.)\s*$|(\s*[-*](?=\s|$))+"
-"""A pattern for Markdown fences, JSON comments, YAML document markers and list bullets, which are skipped."""
-_NO_ADDRESS = {"null", "none", "nil", "<none>", "<nil>", "<pending>", "n/a", "-", "~"}
-"""The placeholders that tools print for an instance that has no address yet."""
-_HEADER = r"(?i:ips?|address(es)?|(host)?names?)|HOSTS?|\w*IpAddress|[A-Z_-]+[_-](IP|ADDRESS)"
+_JSON = r'\s*(\[\s*(["\[\]{]|null|$)|\{\s*["}])'
+"""The beginning of a JSON document, which differs from that of ``[::1]:7400``."""
+_NO_ADDRESS = ("None", "null", "<none>")
+"""What aws, jq and kubectl print for an instance that has no address yet."""
+_HEADING = r"(?i:ips?|address(es)?|(host)?names?)|HOSTS?|\w*IpAddress|[A-Z_-]+[_-](IP|ADDRESS)"
 _TRUE, _FALSE = ("true", "yes", "on", "1", "t", "y"), ("false", "no", "off", "0", "f", "n")
 
 
 def decode(data: bytes, *, strict: bool = True) -> str:
-    """Return the text of a file, without a byte order mark and with ``\\n`` at the end of each line.
-
-    The encoding is UTF-8, or the one that a byte order mark names. Without ``strict``, invalid UTF-8 becomes
-    lone surrogates, so that a comment in another encoding does no harm.
-    """
-    encoding = next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
-    if encoding == "utf-8" and data[:2].count(0) == 1 and len(data) % 2 == 0:
-        encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    """Return the text of a file in UTF-8, without a byte order mark and with ``\\n`` after each line."""
     try:
-        text = data.decode(encoding, "strict" if strict or encoding != "utf-8" else "surrogateescape")
+        text = io.TextIOWrapper(io.BytesIO(data), "utf-8-sig").read()
     except UnicodeDecodeError as error:
-        line = data[: error.start].count(b"\n") + 1
-        raise ValueError(f"line {line}: not {encoding.upper()}; save the file as UTF-8") from None
-    return re.sub(r"\r+\n|\r", "\n", text.lstrip("\ufeff").rstrip("\x1a"))
+        line = error.object[: error.start].count(b"\n") + 1
+        raise ValueError(f"line {line}: not UTF-8; save the file as UTF-8") from None
+    if "\0" in text:
+        raise ValueError("it has null bytes, as UTF-16 does; save the file as UTF-8")
+    return text.replace("\n\ufeff", "\n")  # each of several concatenated files may have a mark
 
 
 def trim(text: str) -> str:
@@ -61,17 +45,13 @@ def trim(text: str) -> str:
 
 
 def unquote(text: str) -> str:
-    """Trim the text, and remove quotation marks around all of it, as ``docker --env-file`` leaves them."""
-    text = trim(text)
-    ends, inner = text[:1] + text[-1:], text[1:-1]
-    if len(text) > 1 and ends in _QUOTES and not set(ends) & set(inner):
-        return trim(inner)
-    return text
+    """Trim the text."""
+    return trim(text)
 
 
 def parse_bool(text: str) -> bool:
     """Parse ``true``, ``yes``, ``on``, ``1`` or their opposites, in any letter case."""
-    word = unquote(text).lower()
+    word = trim(text).lower()
     if word not in _TRUE + _FALSE:
         raise ValueError(f"{text!r}: expected true or false")
     return word in _TRUE
@@ -80,14 +60,14 @@ def parse_bool(text: str) -> bool:
 def parse_int(text: str) -> int:
     """Parse a whole number, such as ``3`` or ``3.0``."""
     try:
-        return int(re.sub(r"(?<=\d)\.0+$", "", unquote(text)))
+        return int(re.sub(r"(?<=\d)\.0+$", "", trim(text)))
     except ValueError:
         raise ValueError(f"{text!r}: expected a whole number") from None
 
 
 def parse_duration(text: str) -> float:
     """Return the seconds in ``1.5``, ``inf``, or amounts with units such as ``500ms`` and ``1m30s``."""
-    return parse_seconds(unquote(text))
+    return parse_seconds(trim(text))
 
 
 def duration(text: str) -> float:
@@ -101,86 +81,73 @@ def duration(text: str) -> float:
 
 
 def split_list(text: str) -> list[str]:
-    """Return the items between commas, semicolons and white space.
+    """Return the items between commas and white space, or those of a JSON array, which may be nested."""
+    if not re.match(_JSON, text):
+        return text.replace(",", " ").split()
+    import json
 
-    Lists may be written as JSON, Python or Go print them, also nested.
-    """
-    text = unquote(text)
-    if isinstance(array := parse_json(text), list) and all(isinstance(item, str) for item in array):
-        text = " ".join(array)
-    elif not _is_balanced(text):
-        return [text]  # for the caller to refuse: a list that was cut off must not count
-    return _split_items(text)
-
-
-def _split_items(text: str) -> list[str]:
-    items = (unquote(part) for part in re.split(r"[\s,;]+", text))
-    bare = (found[1] if (found := re.fullmatch(_ITEM, item)) else item for item in items)
-    return [item for item in bare if item]
+    try:
+        return list(_flatten(json.loads(text, parse_int=str, parse_float=str)))
+    except (json.JSONDecodeError, RecursionError) as problem:
+        raise EndpointError(f"not one whole JSON array: {problem}") from None
 
 
-def _is_balanced(text: str) -> bool:
-    return len(text.replace("[", "")) == len(text.replace("]", ""))
-
-
-def parse_json(text: str) -> object:
-    """Return the JSON array or object in the text, with its numbers as they are written; otherwise None."""
-    if text.startswith(("[", "{")):
-        import json
-
-        with suppress(ValueError, RecursionError):
-            return json.loads(text, parse_int=str, parse_float=str)
-    return None
+def _flatten(value: object) -> Iterator[str]:
+    if isinstance(value, list):
+        for item in value:
+            yield from _flatten(item)
+    elif isinstance(value, str):
+        yield from value.replace(",", " ").split()
+    elif value is not None:
+        raise EndpointError("found a JSON object or a Boolean; select the values alone, as with jq")
 
 
 def parse_address(text: str, default_port: int | None = None) -> Endpoint:
     """Parse ``HOST:PORT``, or a host alone if there is a ``default_port``. Raises :class:`EndpointError`."""
-    text = unquote(text).rstrip(",; ")
-    if re.search(r"[\udc80-\udcff]", text):
-        raise EndpointError("not UTF-8")
+    text = trim(text).rstrip(", ")
     if re.search(r"[${}<>]", text):
         raise EndpointError(f"invalid address {text!r}: it contains a placeholder that was not replaced")
-    if default_port is not None and (":" not in text or parse_ip(text.strip("[]"))):
-        return Endpoint.checked(text.strip("[]"), default_port)
+    if re.search(f"[{QUOTES}]", text):
+        raise EndpointError(f"invalid address {text!r}: remove the quotation marks")
+    if default_port is not None:
+        host = text[1:-1] if text.startswith("[") and text.endswith("]") else text
+        if ":" not in text or parse_ip(host):
+            return Endpoint.checked(host, default_port)
     return Endpoint.parse(text)
 
 
-def parse_address_lines(text: str, default_port: int | None = None) -> Iterator[tuple[int, Endpoint]]:
-    """Yield each address in a file or in the output of a tool, with the number of its line.
+def parse_address_lines(text: str, default_port: int | None = None) -> Iterator[tuple[str, Endpoint]]:
+    """Yield each address in a file or in the output of a tool, with its place, such as ``line 3``.
 
-    ``#`` starts a comment. Lists may span lines. A column's header and the placeholders of instances without
-    an address are skipped. Raises :class:`EndpointError`, which names the line.
+    The syntax is that of :func:`split_list`, and ``#`` starts a comment. Instances without an address are
+    skipped. Raises ValueError, which names the place.
     """
-    text = re.sub(r"\x1b\[[\d;]*m", "", text)  # colours
-    lines = [trim(line.partition("#")[0]) for line in text.splitlines()]
-    is_first = True
-    for number, line in enumerate(lines, start=1):
-        if decoration := re.match(_DECORATION, line):
-            line = line[decoration.end() :].lstrip()
-        items = [item for item in _split_items(line) if item.lower() not in _NO_ADDRESS]
+    text = re.sub("#.*", "", text)
+    if re.match(_JSON, text):
+        items = [(f"item {number}", item) for number, item in enumerate(split_list(text), 1)]
+    else:
+        lines = enumerate(text.replace(",", " ").split("\n"), 1)
+        items = [(f"line {number}", item) for number, line in lines for item in line.split()]
+    for place, item in items:
         try:
-            if re.match(r"[\[\s]*\{(?!\{)|[\w.-]+:(\s|$)", line):
-                raise EndpointError("found a JSON or YAML object; select the addresses alone, as with jq")
-            is_header = is_first and any(re.fullmatch(_HEADER, item) for item in items)
-            if is_header and len(items) > 1:
-                raise EndpointError("found the header of a table; print the column of addresses alone")
-            for item in () if is_header else items:
-                yield number, _parse_printed_address(item, default_port)
+            if place == items[0][0] and re.fullmatch(_HEADING, item):
+                raise EndpointError(f"{item!r} is the heading of a table; print the addresses alone")
+            if item not in _NO_ADDRESS:
+                yield place, _parse_printed_address(item, default_port)
         except EndpointError as error:
-            raise EndpointError(f"line {number}: {error}") from None
-        is_first = is_first and not items
-    if not _is_balanced("".join(lines)):
-        raise EndpointError(f"line {len(lines)}: the brackets of the list do not match; is it cut off?")
+            raise EndpointError(f"{place}: {error}") from None
 
 
 def _parse_printed_address(text: str, default_port: int | None) -> Endpoint:
     """Parse an address in a tool's output, and reject words that cannot be host names."""
+    if not re.match(r"[\w:$<{]|\[[\w:]", text):
+        raise EndpointError(f"found {text!r}; expected addresses without quotation marks, or a JSON array")
     address = parse_address(text, default_port)
     if parse_ip(address.host):
         return address
     if not re.fullmatch(r"\w[\w.-]*", address.host):
-        raise EndpointError(f"invalid host {address.host!r}: it has quotation marks or other punctuation")
-    if ":" not in text and re.fullmatch(r"(?i)[\d.]+|true|false", text):
+        raise EndpointError(f"invalid host {address.host!r}: it has punctuation")
+    if ":" not in text and re.fullmatch(r"(?i)[\d.]+|true|false|none|null|nil", text):
         raise EndpointError(f"{text!r} is neither a name nor an IP address; write a port as HOST:PORT")
     return address
 

@@ -73,15 +73,15 @@ def run(args: argparse.Namespace) -> int:
 def read_endpoints(data: bytes) -> list[Endpoint]:
     """Read the endpoints in their order. Raises :class:`EndpointError`, which names the line."""
     try:
-        found = list(parse_address_lines(decode(data, strict=False)))
+        found = list(parse_address_lines(decode(data)))
     except ValueError as problem:
         raise EndpointError(str(problem)) from None
-    first: dict[Endpoint, int] = {}
-    for number, endpoint in found:
+    first: dict[Endpoint, str] = {}
+    for place, endpoint in found:
         key = normalize_address(endpoint)
         if key in first:
-            raise EndpointError(f"line {number}: {endpoint} is already on line {first[key]}; remove one")
-        first[key] = number
+            raise EndpointError(f"{place}: {endpoint} is already on {first[key]}; remove one")
+        first[key] = place
     return [endpoint for _, endpoint in found]
 
 

@@ -14,7 +14,7 @@ from http.client import HTTPException, HTTPResponse, IncompleteRead
 from typing import Any, Never
 from urllib.parse import quote
 
-from rapid._member.parsing import trim, unquote
+from rapid._member.parsing import trim
 from rapid._tools.agent.address import ADMIN, admin_url, is_token
 from rapid._tools.agent.printable import printable
 from rapid.errors import WITHOUT_SSL, EndpointError, RapidError
@@ -186,7 +186,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
 def talk(command: str, args: argparse.Namespace, about: Callable[[AgentClient], None]) -> int:
     """Call ``about`` with a client of the agent that the arguments name, and return the exit status."""
     try:
-        agent = AgentClient(*admin_url(args.admin or unquote(os.environ.get(VARIABLE, "")) or ADMIN))
+        agent = AgentClient(*admin_url(args.admin or trim(os.environ.get(VARIABLE, "")) or ADMIN))
     except EndpointError as problem:
         return fail(command, f"{'--admin' if args.admin else VARIABLE}: {problem}", 2)
     if (token := _token()) and not is_token(token):

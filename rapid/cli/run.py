@@ -20,7 +20,7 @@ from rapid._tools.agent.command.shard_list import parse_shards
 from rapid._tools.agent.log_lines import printed_log
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.reports import Report
-from rapid._tools.agent.sources import configured, print_warning, written_in
+from rapid._tools.agent.sources import configured, written_in
 from rapid.cli import agent
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError
 
@@ -59,7 +59,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         dest="shards",
         type=_parse_exact_shards,
         metavar="NAME,...",
-        help="like --shards, but without ranges: 1-10,21-30 is two shards named 1-10 and 21-30",
+        help="like --shards, but any text between commas is a name: 1-10,21-30 is two shards",
     )
     shards.add_argument(
         "--oldest",
@@ -91,7 +91,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 def _parse_shards(text: str) -> list[str] | int:
     try:
-        return parse_shards(text, print_warning)
+        return parse_shards(text)
     except ValueError as problem:
         raise argparse.ArgumentTypeError(str(problem)) from None
 

@@ -7,8 +7,6 @@ import json
 
 from rapid._tools.agent.metadata import without_marks
 from rapid._tools.agent.printable import pair, printable
-from rapid._tools.agent.sources import print_warning
-from rapid._tools.agent.values import read_free_text
 from rapid.cli import remote
 from rapid.cli.pairs import metadata_of
 from rapid.errors import MetadataError
@@ -39,19 +37,11 @@ def configure(parser: argparse.ArgumentParser) -> None:
     remote.configure(parser)
 
 
-def _read_key(text: str) -> str:
-    doubts: list[str] = []
-    key = read_free_text(text, doubts)
-    for doubt in doubts:
-        print_warning(f"metadata: {doubt} (--remove)")
-    return key
-
-
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
     try:
         metadata: dict[str, str | None] = {
-            **dict.fromkeys(map(_read_key, args.remove)),
+            **dict.fromkeys(args.remove),
             **metadata_of(args.metadata),
         }
     except MetadataError as problem:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from logging import WARNING
 
 from rapid._base.log import log
-from rapid._member.parsing import parse_int, unquote
+from rapid._member.parsing import parse_int, trim
 from rapid.declarative.database import Database, quoted
 from rapid.declarative.errors import DataError
 from rapid.errors import SettingsError
@@ -105,4 +105,4 @@ def _parse_integer(text: str) -> int | None:
         number = parse_int(text)
     except ValueError:
         return None
-    return number if abs(number) < LARGEST and not AMBIGUOUS.fullmatch(unquote(text)) else None
+    return number if abs(number) < LARGEST and not AMBIGUOUS.fullmatch(trim(text)) else None

@@ -134,11 +134,9 @@ def read_policy(policy: PolicySource) -> str:
         source = _read_file(Path(policy)) if isinstance(policy, PathLike) else policy
         if not isinstance(source, str | bytes):
             raise ValueError(f"expected the text or the path of a policy, not {type(source).__name__}")
-        text = decode(source if isinstance(source, bytes) else source.encode())
+        return decode(source if isinstance(source, bytes) else source.encode())
     except (OSError, ValueError) as error:
         raise PolicyError(f"cannot read the policy: {error}", 1, 1) from None
-    # joined files have a byte order mark in the middle
-    return re.sub(r"(?m)(^|;)\ufeff", r"\1", text)
 
 
 def _read_file(path: Path) -> bytes:

@@ -131,6 +131,7 @@ def test_a_misspelled_decision_is_refused(column):
         (CAPACITY.replace(";", "") + COUNTS, "line 4, column 1: a semicolon"),
         ("CREATE CONSTRAINT c AS SELECT * FROM members CHECK zone = \u2018a\u2019", "typographic"),
         ("\ufeff-- a\r\rCREATE CONSTRAINT c AS\r\nSELECT * FROM shards CHECK lode", "line 4, column 28"),
+        ("CREATE".encode("utf-16"), "save the file as UTF-8"),
         (b"-- \xe4\nCREATE", "save the file as UTF-8"),
         (None, "expected the text or"),
     ],
@@ -140,13 +141,13 @@ def test_a_slip_in_a_policy_is_named(policy, named):
         Model(db, policy)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("newline", ["\r\n", "\r"])
 def test_a_policy_is_read_as_editors_save_it(encoding, newline, tmp_path):
     text = f"-- a comment\n{CAPACITY}".replace("\n", newline)
     path = tmp_path / "policy.sql"
     path.write_bytes(text.encode(encoding))
-    joined = f"\ufeff{text}\ufeff{COUNTS} CHECK 1\x1a"
+    joined = f"\ufeff{text}{newline}\ufeff{COUNTS} CHECK 1"
     with tables([1], [2], "m0") as db:
         assert {Model(db, policy).check() for policy in (path, joined)} == {("capacity",)}
 

@@ -94,15 +94,6 @@ class StateFile:
             self.close()
             raise
 
-    def read_cluster_name(self) -> str | None:
-        """Return the cluster name of the saved state, or None when there is no state."""
-        if not (agreement := self._read(_AGREEMENT)):
-            return None
-        try:
-            return decode_state(self._read(_CONFIGURATION), agreement)[1]
-        except WireError as error:
-            raise self._error(_DAMAGED, _NEW_MEMBER) from error
-
     def load(self, me: Endpoint, k: int, cluster_id: ClusterId | None = None) -> DurableState | None:
         """Return the saved state, or None when there is none.
 

@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from typing import NamedTuple
 from urllib.parse import quote
 
-from rapid._member.parsing import parse_address, unquote
+from rapid._member.parsing import parse_address, trim
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint
 
@@ -21,7 +21,7 @@ def admin_endpoint(text: str) -> Endpoint:
 
     Raises :class:`EndpointError` for anything else.
     """
-    text = unquote(text)
+    text = trim(text)
     if url := re.fullmatch(r"(?i)(https?)://([^/?#]*)(.*)", text):
         if url[1].lower() == "https":
             raise EndpointError(f"invalid address {text!r}: the admin endpoint has no TLS; write http://")
@@ -48,7 +48,7 @@ def admin_url(text: str) -> AdminUrl:
 
     Raises :class:`EndpointError`, which does not repeat a password.
     """
-    typed = unquote(text)
+    typed = trim(text)
     if re.match(r"(\w+://)?[^/?#]*@", typed):
         raise EndpointError("invalid address: it has a user or password; give the token in RAPID_ADMIN_TOKEN")
     if re.match(r"[^/?#]*:\d+/", typed):

@@ -1,12 +1,12 @@
 """Converts the value of one option, whether an argument, a variable or the file gives it.
 
-Each reader takes text or a typed value, and raises ValueError with the cause. It appends to ``doubts`` when
-it accepts a value that may mean something else.
+Each reader takes text or a typed value, and raises ValueError with the cause.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import json
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -15,7 +15,7 @@ from difflib import get_close_matches
 from typing import Any
 
 from rapid._base.system.processes import name_shell, split_command
-from rapid._member.parsing import parse_bool, parse_duration, parse_int, parse_json, split_list, trim, unquote
+from rapid._member.parsing import QUOTES, parse_bool, parse_duration, parse_int, split_list, trim
 from rapid.settings import Settings
 
 BASES = {"lan": Settings.lan, "wan": Settings.wan, "local": Settings.local}
@@ -23,14 +23,16 @@ BASES = {"lan": Settings.lan, "wan": Settings.wan, "local": Settings.local}
 KINDS = {field.name: {"int": int, "float": float}[str(field.type)] for field in dataclasses.fields(Settings)}
 """The type of each setting, by name. Each float is a number of seconds."""
 
-Reader = Callable[[object, list[str]], Any]
+Reader = Callable[[object], Any]
 
-_NEXT_PAIR = re.compile(r"[,;\s]\s*[^\s,;=]+\s*=")
+NEXT_PAIR = re.compile(r"[,;\s]\s*[^\s,;=]+\s*=")
+"""Matches a value that seems to continue with another ``KEY=VALUE``."""
+_EXACT = " (only the TOML file can give such a value)"
 _SHELL_OPERATORS = {"|", "||", "&&", ">", ">>", "<", "2>&1", "2>/dev/null"}
 
 
 class Verbatim(str):
-    """A string from the TOML file. It was quoted there, so its surrounding spaces are kept."""
+    """A string from the TOML file. It was quoted there, so each of its characters is meant."""
 
     __slots__ = ()
 
@@ -47,40 +49,32 @@ def as_text(value: object) -> str:
     raise ValueError(f"expected a single value, not a {'table' if isinstance(value, Mapping) else 'list'}")
 
 
-def ends_in_comment(text: str) -> bool:
-    """Return whether a variable's value has a ``#`` comment outside quotes, as an env file may pass on."""
-    return re.search(r"\s#", re.sub(r"""(?<!\w)("[^"]*"|'[^']*')""", "''", text)) is not None
-
-
-def read_duration(value: object, doubts: list[str]) -> float:
+def read_duration(value: object) -> float:
     """Read seconds, or a duration with its unit."""
     return parse_duration(as_text(value))
 
 
-def read_word(value: object, doubts: list[str]) -> str:
-    """Parse a configuration value that is a single word: an address, a host name or an id."""
-    return unquote(as_text(value)).rstrip(",; ")
+def read_word(value: object) -> str:
+    """Read a single word: an address, a host name or an id."""
+    return _refuse_quotes(trim(as_text(value)).rstrip(", "))
 
 
-def read_path(value: object, doubts: list[str]) -> str:
+def read_path(value: object) -> str:
     """Read a file path and expand ``~``, which no shell does in a TOML file or after ``--state=``."""
     typed = as_text(value)
-    text = typed if isinstance(value, Verbatim) else unquote(typed)
+    text = typed if isinstance(value, Verbatim) else _refuse_quotes(trim(typed))
     path = os.path.expanduser(text) if trim(text) else ""
-    # version 0.1.0 took every path as typed, so a member's state may be in such a file
-    if path != typed and os.path.isfile(typed):
-        used, unused = (path, typed) if os.path.exists(path) else (typed, path)
-        doubts.append(f"using the existing file {used!r}, not {unused!r}")
-        return str(used)
-    return str(path)
+    if path != typed and os.path.isfile(typed) and not os.path.exists(path):  # it may hold a member's state
+        raise ValueError(f"the path is read as {path!r}, but the file is named {typed!r}; rename the file")
+    return path
 
 
-def read_secret(value: object, doubts: list[str]) -> str:
+def read_secret(value: object) -> str:
     """Read a secret, and strip surrounding white space, such as the final line break of its file."""
     return trim(as_text(value))
 
 
-def read_shared_secrets(value: object, doubts: list[str]) -> str:
+def read_shared_secrets(value: object) -> str:
     """Read one secret or a list, for :meth:`rapid.TLS.from_secret`. The error does not quote the value."""
     items = value if isinstance(value, list) else [value]
     if not all(isinstance(item, str) for item in items):
@@ -88,40 +82,33 @@ def read_shared_secrets(value: object, doubts: list[str]) -> str:
     return trim("\n".join(map(str, items)))
 
 
-def read_free_text(value: object, doubts: list[str]) -> str:
-    """Read a name or a metadata value, in which any printable character may be intended.
-
-    Spaces at the ends stay. A line break or an invisible character there comes from the file that held the
-    value, and is removed with them. Both are reported, because members compare the text.
-    """
-    text = as_text(value)
-    if not isinstance(value, Verbatim) and trim(text) != text.strip(" "):
-        doubts.append(f"{text!r} is read as {trim(text)!r}")
-        text = trim(text)
+def read_free_text(value: object) -> str:
+    """Read a name or a metadata value. Members compare these exactly, so only a line's end is removed."""
+    if isinstance(value, Verbatim):
+        return str(value)
+    text = as_text(value).rstrip("\r\n")
     if trim(text) != text:
-        doubts.append(f"{text!r} has leading or trailing white space, which is kept")
-    elif unquote(text) != text and not isinstance(value, Verbatim):
-        doubts.append(f"the quotation marks in {text} are part of the value")
-    return str(text)
+        raise ValueError(f"{text!r} begins or ends with a space or an invisible character; remove it{_EXACT}")
+    return _refuse_quotes(text)
 
 
-def read_bool(value: object, doubts: list[str]) -> bool:
+def read_bool(value: object) -> bool:
     return parse_bool(as_text(value))
 
 
-def read_int(value: object, doubts: list[str]) -> int:
+def read_int(value: object) -> int:
     return parse_int(as_text(value))
 
 
-def read_list(value: object, doubts: list[str]) -> tuple[str, ...]:
+def read_list(value: object) -> tuple[str, ...]:
     """Read a list of addresses. Each of its items may hold several."""
-    return tuple(item for part in _items(value) for item in split_list(as_text(part)))
+    return tuple(item for part in _items(value) for item in split_list(read_word(part)))
 
 
-def read_command(value: object, doubts: list[str]) -> tuple[str, ...]:
+def read_command(value: object) -> tuple[str, ...]:
     """Read a program with its arguments: a list, or words with the quoting of a POSIX shell."""
-    if isinstance(value, str) and isinstance(parsed := parse_json(trim(value)), list):
-        value = parsed
+    if isinstance(value, str) and re.match(r'\s*\[\s*"', value):
+        value = json.loads(value, parse_float=str)
     if not isinstance(value, str):
         return tuple(map(as_text, _items(value)))
     words = split_command(trim(value))
@@ -130,51 +117,42 @@ def read_command(value: object, doubts: list[str]) -> tuple[str, ...]:
     return tuple(words)
 
 
-def read_metadata(value: object, doubts: list[str]) -> dict[str, str]:
-    """Read a table, or ``KEY=VALUE`` pairs between commas or on separate lines."""
-    if isinstance(value, str) and isinstance(parsed := parse_json(unquote(value)), dict):
-        value = parsed
+def read_metadata(value: object) -> dict[str, str]:
+    """Read a table, or ``KEY=VALUE`` pairs in a list, between commas or on separate lines."""
     if isinstance(value, Mapping):
-        pairs = [(key, _read_entry(key, each, doubts)) for key, each in _flatten(value)]
-    elif isinstance(value, str):
-        # a line without a key continues the value above it
-        parts = re.split(r",|[\r\n](?=[^,=\r\n]+=)", unquote(value))
-        pairs = [read_pair(trim(part), doubts) for part in parts if trim(part)]
-    else:
-        pairs = [read_pair(as_text(part), doubts) for part in _items(value)]
-    metadata: dict[str, str] = {}
-    for key, text in pairs:
-        if key in metadata:
-            doubts.append(f"{key!r} is given twice; the last value is used")
-        metadata[key] = text
+        return {key: _read_entry(key, each) for key, each in _flatten(value)}
+    if not isinstance(value, str):
+        return read_pairs(map(as_text, _items(value)))
+    metadata = read_pairs(filter(None, map(trim, re.split(r"[,\r\n]", value))))
+    for key, text in metadata.items():
+        if NEXT_PAIR.search(text):
+            raise ValueError(f"{key!r} would have the single value {text!r}; separate pairs by commas")
     return metadata
 
 
-def read_pair(pair: str, doubts: list[str]) -> tuple[str, str]:
-    """Read one ``KEY=VALUE``. The value may contain commas."""
-    typed_key, _, rest = pair.partition("=")
-    key, equals, trimmed = map(trim, unquote(pair).partition("="))
-    if not equals or not key:
-        raise ValueError(f"{trim(pair)!r}: expected KEY=VALUE, such as role=cache")
-    if key != typed_key:  # as in "role = cache", where the spaces belong to neither side
-        doubts.append(f"{pair!r} is read as {f'{key}={trimmed}'!r}")
-        rest = trimmed
-    value = read_free_text(rest, doubts)
-    if _NEXT_PAIR.search(value) or value.endswith(","):
-        doubts.append(f"{key!r} has the single value {value!r}; give several pairs separately")
-    return key, value
+def read_pairs(pairs: Iterable[str]) -> dict[str, str]:
+    """Read one ``KEY=VALUE`` from each item. A value may contain commas."""
+    metadata = {}
+    for pair in pairs:
+        key, equals, value = pair.partition("=")
+        if not (key and equals) or key != trim(key) or key[0] in QUOTES + "{[":
+            raise ValueError(
+                f"{pair!r}: expected KEY=VALUE, such as role=cache, without spaces or quotation marks"
+            )
+        if key in metadata:
+            raise ValueError(f"{key!r} is given twice; give each key once")
+        metadata[key] = read_free_text(value)
+    return metadata
 
 
 def split_settings(value: object) -> Iterator[tuple[str, object]]:
     """Yield the names and values in a table of settings, or in text such as ``wan,lease=20s``."""
-    if isinstance(value, str) and isinstance(parsed := parse_json(unquote(value)), dict):
-        value = parsed
     if isinstance(value, Mapping):
         yield from ((field_name(name), each) for name, each in value.items())
         return
-    text = re.sub(r"\s*=\s*", "=", unquote(as_text(value)).strip(",; "))
+    text = re.sub(r"\s*=\s*", "=", read_word(value))
     # a comma separates only in front of a name, so that 0,5 is reported as it was written
-    for part in re.split(r"[,;\s]+(?=[\w-]+=)", text) if text else ():
+    for part in re.split(r"[,\s]+(?=[\w-]+=)", text) if text else ():
         name, equals, rest = part.partition("=")
         yield (field_name(name), rest) if equals or field_name(name) in KINDS else ("base", part)
 
@@ -182,7 +160,7 @@ def split_settings(value: object) -> Iterator[tuple[str, object]]:
 def read_setting(name: str, value: object) -> str | float:
     """Read the value of one setting, or of ``base``, which selects the defaults: lan, wan or local."""
     if name == "base":
-        base = read_word(value, []).lower()
+        base = read_word(value).lower()
         if base not in BASES:
             raise ValueError(f"{as_text(value)!r}: expected one of {', '.join(BASES)}")
         return base
@@ -203,6 +181,12 @@ def suggest(name: str, known: Iterable[str]) -> str:
     return f"did you mean {near[0]}?" if near else f"expected one of {', '.join(names)}"
 
 
+def _refuse_quotes(text: str) -> str:
+    if len(text) > 1 and text[0] in QUOTES and text[-1] in QUOTES:  # ``docker --env-file`` passes them on
+        raise ValueError(f"remove the quotation marks around {text}")
+    return text
+
+
 def _items(value: object) -> Iterable[object]:
     return value if isinstance(value, list | tuple) else [value]
 
@@ -216,9 +200,9 @@ def _flatten(table: Mapping[str, object], prefix: str = "") -> Iterator[tuple[st
             yield prefix + key, value
 
 
-def _read_entry(key: str, value: object, doubts: list[str]) -> str:
-    if isinstance(value, list) or value is None:
+def _read_entry(key: str, value: object) -> str:
+    if isinstance(value, list):
         raise ValueError(
             f"{key!r}: expected a single value; in a file, other fields go above the first table"
         )
-    return read_free_text(value, doubts)
+    return read_free_text(value)

@@ -49,7 +49,7 @@ async def test_a_file_is_read_anew_each_time(tmp_path: Path) -> None:
         (None, "FileNotFoundError: "),
         (b"10.0.0.3:7400\nhalf a li", "seeds, line 2: invalid address 'half'"),
         (b"10.0.0.3:0\n", "seeds, line 1: invalid seed 10.0.0.3:0"),
-        (b"\xff\xfe\x00", "seeds, line 1: not UTF-16"),
+        (b"\xff\xfe\x00", "seeds, line 1: not UTF-8"),
     ],
 )
 async def test_a_file_that_is_missing_or_broken(tmp_path: Path, content: bytes | None, why: str) -> None:

@@ -71,10 +71,7 @@ VARIABLES = {
         "\ufeff" + FILE,
         FILE.replace("\n", "\r\n"),
         FILE.replace("\n", "\r"),
-        FILE + "\x1a",
-        FILE.encode("utf-16"),
-        FILE.encode("utf-16-le"),
-        FILE.encode("utf-32"),
+        "# the agent\n\n" + FILE.replace("\n", "  # why\n\n"),
         FILE.replace('"7480"', "7480").replace('"1.10"', "1.10"),
         FILE.replace("= 3", '= "3"').replace("true", '"Yes"'),
         FILE.replace("0.5", '"500ms"').replace('"wan"', '"WAN"'),
@@ -88,7 +85,7 @@ def test_spellings_of_the_file(read, file):
     assert read(file=file) == (CLEAN, "")
 
 
-@pytest.mark.parametrize("form", ["{}", "{}\r", " {} ", "{}\n", '"{}"', "'{}'", "\ufeff{}", "{}\u00a0"])
+@pytest.mark.parametrize("form", ["{}", "{}\r", " {} ", "{}\n", "\ufeff{}", "{}\u00a0"])
 def test_spellings_of_all_variables(read, form):
     assert read(**{name: form.format(value) for name, value in VARIABLES.items()}) == (CLEAN, "")
 
@@ -97,12 +94,11 @@ def test_spellings_of_all_variables(read, form):
     "changed",
     [
         {"RAPID_SEEDS": "b:1 c:1"},
-        {"RAPID_SEEDS": "b:1; c:1,"},
+        {"RAPID_SEEDS": "b:1, c:1,"},
         {"RAPID_SEEDS": '["b:1", "c:1"]'},
         {"RAPID_METADATA": "city=Zürich, version=1.10,"},
-        {"RAPID_METADATA": '{"city": "Zürich", "version": 1.10}'},
+        {"RAPID_METADATA": "city=Zürich\r\nversion=1.10\r\n"},
         {"RAPID_METADATA": "city=Zürich", "RAPID_METADATA__VERSION": "1.10"},
-        {"RAPID_SETTINGS": '{"base": "wan", "probe_timeout": 0.5}'},
         {"RAPID_SETTINGS": "wan", "RAPID_SETTINGS__PROBE_TIMEOUT": "500 ms", "RAPID_SETTINGS__LEASE": ""},
         {"RAPID_CONFIG": "", "RAPID_ADVERTISE": "", "RAPID_VOTES": " ", "RAPID_SEED_FILE": ""},
         {"RAPID_PORT": "tcp://a:1", "RAPID_SEEDS_SERVICE_HOST": "a", "RAPID_ADMIN_PORT_7480_TCP_ADDR": "a"},
@@ -155,10 +151,9 @@ def test_the_admin_url_as_printed(read, url):
     [
         ((), {"RAPID_SEED": "b:1"}, "RAPID_SEED is not an option and is ignored; did you mean RAPID_SEEDS?"),
         ((), {"RAPID_PEERS": "b:1"}, "did you mean RAPID_SEEDS?"),
-        ((), {"RAPID_CLUSTER_SEED_HOSTS": "b:1"}, "did you mean RAPID_SEEDS?"),
         ((), {"RAPID_SEEDS__0": "b:1"}, "did you mean RAPID_SEEDS?"),
         ((), {"RAPID_JOIN_TIMEOUT": "9"}, "did you mean RAPID_SETTINGS__JOIN_TIMEOUT?"),
-        ((), {"RAPID_METADATA_ZONE": "a"}, "did you mean RAPID_METADATA__ZONE?"),
+        ((), {"RAPID_METADATA_ZONE": "a"}, "did you mean RAPID_METADATA?"),
         ((), {"RAPID_SEEDS": ","}, "(RAPID_SEEDS); without seeds"),
         (("--seed-file", ""), {}, "(an argument); without seeds"),
         (("--seed-dns", " "), {}, "(an argument); without seeds"),
@@ -169,7 +164,6 @@ def test_the_admin_url_as_printed(read, url):
         ((), {"file": ""}, "agent.toml sets no option"),
         ((), {"RAPID_TLS_CA": ""}, "tls_ca is empty and is ignored (RAPID_TLS_CA)"),
         ((), {"file": "cluster_name = 'a'", "RAPID_CLUSTER_NAME": ""}, "overrides the value in"),
-        ((), {"RAPID_CLUSTER_NAME": '"a"'}, 'the quotation marks in "a"'),
         (("--seed", "b:1"), {"RAPID_SEED_DNS": "c:1"}, "seed_dns (RAPID_SEED_DNS) is ignored: seeds"),
         (("--seed-file", "x", "--seed-file", "y"), {}, "--seed-file x is ignored"),
     ],
@@ -180,48 +174,43 @@ def test_ignored_input_is_reported(read, arguments, sources, warning):
     assert warned.count("\n") == 1
 
 
-@pytest.mark.parametrize(
-    ("typed", "meant"), [("a ", "a "), (" a", " a"), ("a\n", "a"), ("a \r", "a"), ("\ufeffa", "a")]
-)
-def test_free_text_keeps_its_spaces_and_loses_a_line_break(read, typed, meant):
-    found, warned = read("--metadata", f"x={typed}", RAPID_CLUSTER_NAME=typed, RAPID_METADATA__Y=typed)
-    assert (found.cluster_name, found.metadata) == (meant, {"x": meant, "y": meant})
-    assert all(source in warned for source in ("--metadata", "RAPID_CLUSTER_NAME", "RAPID_METADATA__Y"))
+@pytest.mark.parametrize("end", ["\n", "\r", "\r\n"])
+def test_free_text_loses_the_end_of_its_line(read, end):
+    found, warned = read(
+        "--metadata", f"x=a{end}", RAPID_CLUSTER_NAME=f"a b{end}", RAPID_METADATA__Y=f"a{end}"
+    )
+    assert (found.cluster_name, found.metadata, warned) == ("a b", {"x": "a", "y": "a"}, "")
 
 
-def test_spaces_around_the_equals_sign_and_values_of_several_lines(read):
-    found, warned = read(RAPID_METADATA="role = cache\nnote=one\ntwo\n")
-    assert found.metadata == {"role": "cache", "note": "one\ntwo"}
-    assert "'role = cache' is read as 'role=cache'" in warned
+@pytest.mark.parametrize("name", ["RAPID_CLUSTER_NAME", "RAPID_METADATA__Y"])
+@pytest.mark.parametrize("typed", ["a ", " a", "\ufeffa", "a\u200b", '"a"', "\u201ca\u201d"])
+def test_free_text_with_doubtful_ends_is_refused(read, name, typed):
+    with pytest.raises(SettingsError, match=f"remove .*{name}"):
+        read(**{name: typed})
 
 
-@pytest.mark.parametrize("stored", ["orders", "orders "])
-async def test_a_member_resumes_whether_its_release_trimmed_the_name_or_not(read, tmp_path, stored):
-    state = str(tmp_path / "state")
-    async with Cluster("127.0.0.1:0", cluster_name=stored, state=state, settings=Settings.local()):
-        pass
-    assert read(RAPID_CLUSTER_NAME="orders ", RAPID_STATE=state)[0].cluster_name == stored
+@pytest.mark.parametrize("name", [*VARIABLES, "RAPID_STATE", "RAPID_CONFIG"])
+def test_quotation_marks_around_a_variable_are_refused(read, name):
+    with pytest.raises(SettingsError, match=name):
+        read(**{name: f'"{VARIABLES.get(name, "path")}"'})
 
 
-def test_an_option_trims_the_cluster_name_and_the_warning_names_it(read):
-    found, warned = read("--cluster-name", " orders ")
-    assert (found.cluster_name, "--trim-cluster-name" in warned) == (" orders ", True)
-    trimmed = AgentConfig(cluster_name="orders", trim_cluster_name=True)
-    assert read("--cluster-name", " orders ", "--trim-cluster-name") == (trimmed, "")
-    found, warned = read("--trim-cluster-name", file='cluster_name = " orders "')
-    assert (found.cluster_name, "--trim-cluster-name" in warned) == (" orders ", False)
-    assert read(RAPID_CLUSTER_NAME=" orders ", file="trim_cluster_name = true") == (trimmed, "")
-    assert read("--no-trim-cluster-name", RAPID_TRIM_CLUSTER_NAME="1")[0].cluster_name == " orders "
+def test_the_file_gives_exact_names(read):
+    found, warned = read(file="""cluster_name = "orders "\nstate = "'s'"\nmetadata.note = '"a"'""")
+    assert (found.cluster_name, found.state, found.metadata, warned) == (
+        "orders ",
+        "'s'",
+        {"note": '"a"'},
+        "",
+    )
 
 
-def test_a_file_that_has_the_typed_path_stays_in_use(read, tmp_path):
+def test_a_state_file_that_has_the_typed_path_is_not_passed_over(read, tmp_path):
     clean, typed = tmp_path / "state", tmp_path / "state\n"
     assert read(RAPID_STATE=str(typed)) == (AgentConfig(state=str(clean)), "")
-    for existing in (typed, clean):
-        existing.touch()
-        found, warned = read()
-        assert found.state == str(existing)
-        assert f"using the existing file {str(existing)!r}" in warned
+    typed.touch()
+    with pytest.raises(SettingsError, match="rename the file"):
+        read()
 
 
 def test_a_value_may_contain_commas(read):
@@ -244,10 +233,13 @@ def test_a_value_may_contain_commas(read):
         ((), {"RAPID_SETTINGS__LEASE": "0,5"}, r"decimal point.*\(RAPID_SETTINGS__LEASE\)"),
         (("--set", "lease=5 fortnights"), {}, "a number of seconds"),
         ((), {"file": FILE.encode("latin-1")}, "line 7: not UTF-8"),
-        ((), {"file": "seeds = b:1\n"}, "put text in quotation marks"),
-        ((), {"file": "seeds = \u201cb:1\u201d\n"}, "typographic quotation marks"),
-        ((), {"file": "seeds: b\n"}, "write NAME = VALUE"),
-        ((), {"file": 'state = "C:\\rapid\\state"\n'}, "single quotation marks"),
+        ((), {"file": FILE.encode("utf-16")}, "save the file as UTF-8"),
+        ((), {"file": "listen = 'a:1'".encode("utf-16-le")}, "save the file as UTF-8"),
+        ((), {"file": "seeds = b:1\n"}, "not valid TOML: .*line 1, column 9"),
+        ((), {"RAPID_METADATA": "role = cache"}, "without spaces"),
+        ((), {"RAPID_METADATA": "role=cache zone=a"}, "separate pairs by commas"),
+        ((), {"RAPID_METADATA": "role=a,role=b"}, "twice"),
+        ((), {"RAPID_METADATA": '{"query": "a=b"}'}, "expected KEY=VALUE"),
         ((), {"file": "#" * (1 << 21)}, "larger than"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",

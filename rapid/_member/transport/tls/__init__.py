@@ -14,7 +14,7 @@ from typing import Any, Literal, overload
 
 from rapid._base.arguments import is_misread_as_flag
 from rapid._base.log import log
-from rapid._member.parsing import unquote
+from rapid._member.parsing import trim
 from rapid._member.transport.tls import secret as shared
 from rapid._member.transport.tls.bundle import Bundle
 from rapid.errors import WITHOUT_SSL, TLSError
@@ -214,7 +214,7 @@ class TLS:
         if text is not None and not path:
             return _from_secrets(shared.VARIABLE, shared.parse_secrets(shared.VARIABLE, [text]))
         if path is not None:
-            return _from_file(shared.FILE_VARIABLE, os.path.expanduser(unquote(path)))
+            return _from_file(shared.FILE_VARIABLE, os.path.expanduser(trim(path)))
         if required:
             problem = f"not set, nor is {shared.FILE_VARIABLE}; all members need the same secret"
             raise TLSError(shared.VARIABLE, f"{problem}; {shared.ADVICE}")
@@ -384,4 +384,6 @@ def _contents(field: str, path: str | os.PathLike[str]) -> bytes:
         raise TLSError(field, f"{os.fspath(path)}: {error.strerror or error}") from error
     if len(data) > PEM_LIMIT:
         raise TLSError(field, f"{os.fspath(path)} is larger than {PEM_LIMIT >> 20} MiB; expected a PEM file")
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        raise TLSError(field, f"{os.fspath(path)} is in UTF-16; save the file as UTF-8")
     return data.removeprefix(codecs.BOM_UTF8)  # OpenSSL skips a byte order mark, and gRPC does not

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from rapid._member.parsing import decode, trim, unquote
+from rapid._member.parsing import decode, trim
 from rapid._member.transport.tls.secret_strength import MIN_LENGTH, find_doubt, find_weakness
 from rapid.errors import TLSError
 
@@ -84,11 +84,11 @@ def read_secrets(field: str, path: str) -> list[bytes]:
     if len(data) > FILE_LIMIT:
         raise TLSError(field, f"{path} is larger than {FILE_LIMIT} bytes; expected one secret on each line")
     try:
-        return parse_secrets(field, [decode(data, strict=False)])
+        return parse_secrets(field, [decode(data)])
     except TLSError as error:
         raise TLSError(field, f"{path}: {error.problem}") from None
-    except ValueError:
-        raise TLSError(field, f"{path}: the secret is not text; {ADVICE}") from None
+    except ValueError as error:
+        raise TLSError(field, f"{path}: {error}; if it is not text, {ADVICE}") from None
 
 
 def _explain_cryptography(error: ImportError) -> str:
@@ -210,11 +210,19 @@ def _read_password(token: str) -> str | None:
     if (
         any(re.fullmatch(_ENCODED, part) and _is_strong(part) for part in parts)
         or re.fullmatch(r"[0-9a-f]*", "".join(parts))
-        or re.fullmatch(_ENCODED, unquote(token))
+        or re.fullmatch(_ENCODED, _unquote(token))
     ):
         return None
-    readings = (token.strip(f"{_WRAPPING},"), unquote(token), token)
+    readings = (token.strip(f"{_WRAPPING},"), _unquote(token), token)
     return next((one for one in readings if _is_strong(one) and not find_doubt(one.encode())), None)
+
+
+def _unquote(token: str) -> str:
+    """Trim a token, and remove quotation marks around all of it."""
+    token = trim(token)
+    ends, inner = token[:1] + token[-1:], token[1:-1]
+    is_quoted = len(token) > 1 and ends in ('""', "''", "\u201c\u201d", "\u2018\u2019")
+    return trim(inner) if is_quoted and not set(ends) & set(inner) else token
 
 
 def _is_strong(word: str) -> bool:
@@ -226,7 +234,7 @@ def _is_misread_file(value: object) -> bool:
     if not isinstance(value, bytes | bytearray):
         return False
     try:
-        return parse_secrets("", [decode(bytes(value), strict=False)]) != parse_secrets("", [value])
+        return parse_secrets("", [decode(bytes(value))]) != parse_secrets("", [value])
     except (TLSError, ValueError):
         return False
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from rapid._member.parsing import decode
 from rapid._tools.bench.deployment import HostError
 from rapid._tools.bench.hosts.playbook import require_ansible, run_playbook
 from rapid.errors import RapidError
@@ -107,11 +108,12 @@ def _is_invalid(messages: str) -> bool:
 def _explain(file: Path, messages: list[str]) -> list[str]:
     """Return Ansible's messages without repetitions, after the causes that it does not name."""
     causes = []
-    with suppress(OSError), file.open("rb") as opened:
-        start = opened.read(4)
-        if b"\0" in start:
-            causes.append("the file is not in UTF-8: save it in that encoding")
-        elif start.startswith(codecs.BOM_UTF8):
+    with suppress(OSError):
+        try:
+            decode(data := file.read_bytes())
+        except ValueError as problem:
+            causes.append(str(problem))
+        if data.startswith(codecs.BOM_UTF8):
             causes.append("the file begins with a byte order mark, which Ansible does not read in INI files")
     if file.suffix in (".yml", ".yaml") and any("should be a dictionary" in line for line in messages):
         causes.append("expected groups such as 'all:'; an INI file ends in .ini, or has no extension")

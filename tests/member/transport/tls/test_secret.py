@@ -126,10 +126,17 @@ def test_secrets_are_read_as_people_write_them(text):
     assert parse_secrets("secret", [text]) == [OLD.encode(), NEW.encode()]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_file_gives_the_same_authority_as_its_text(tmp_path, encoding):
     (path := tmp_path / "secret").write_bytes(f"# cl\u00e9\r\n{OLD}\r\n".encode(encoding))
     assert authorities(TLS.from_secret_file(path)) == authorities(TLS.from_secret(OLD))
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "latin-1"])
+def test_a_file_in_another_encoding_is_refused(tmp_path, encoding):
+    (path := tmp_path / "secret").write_bytes(f"# cl\u00e9\r\n{OLD}\r\n".encode(encoding))
+    with pytest.raises(TLSError, match="save the file as UTF-8"):
+        TLS.from_secret_file(path)
 
 
 def authorities(tls):
@@ -271,7 +278,6 @@ def test_a_mistake_in_a_list_is_not_taken_for_a_password(text):
         "op://3xk7q2vd9/4mz8w1hb6t/credential5",
         f"{NEW[:20]}!{NEW[20:]},{OLD[:20]}?,{OLD[20:40]}!{OLD[40:]}",
         f"# cl\u00e9\n{OLD}\n".encode(),
-        OLD.encode("utf-16"),
     ],
 )
 def test_a_doubtful_secret_is_used_as_it_is_with_a_warning(value):

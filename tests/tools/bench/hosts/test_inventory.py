@@ -57,7 +57,7 @@ def test_forms_that_ansible_reads(name, content, tmp_path):
         pytest.param("hosts.yml", "all:\n  hosts:\n\tone:\n", "(?s)Tabs.*hosts.yml:3", marks=SLOW),
         pytest.param("hosts.yml", "all:\n  hosts:\n    one\n    two\n", "reads this as one name", marks=SLOW),
         pytest.param("hosts.yml", "one ansible_host=192.0.2.1\n", "an INI file ends in .ini", marks=SLOW),
-        pytest.param("hosts.yml", "all:\n".encode("utf-16"), "not in UTF-8", marks=SLOW),
+        pytest.param("hosts.yml", "all:\n".encode("utf-16"), "save the file as UTF-8", marks=SLOW),
         pytest.param("hosts", "\ufeffone\n", "byte order mark", marks=SLOW),
         pytest.param("hosts", "\ufeff[web]\none\n", "byte order mark", marks=SLOW),
     ],
