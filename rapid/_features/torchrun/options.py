@@ -34,6 +34,8 @@ class Options:
         if (preset := given.get("settings", "lan")) not in ("lan", "wan", "local"):
             raise rapid.SettingsError("settings", f"{preset!r}: expected lan, wan or local")
         settings = {"join_timeout": given["timeout"]} | {key: given[key] for key in given.keys() & _SETTINGS}
+        if preset == "lan":  # nodes of all releases must have equal terms
+            settings.setdefault("lease", 2.0)
         if "advertise" in given and "listen" not in given:
             raise rapid.SettingsError("advertise", "give listen as well, or use --local-addr")
         self.member: dict[str, Any] = {

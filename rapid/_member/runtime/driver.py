@@ -113,10 +113,10 @@ class Driver:
             seeds = self._registration
         # a certificate contains the name that was dialled, and not the addresses behind it
         as_written = options.tls.server_name is None if options.tls else False
-        timeout, wait = lookup_timeout(options.settings), options.witness_wait
+        timeout = lookup_timeout(options.settings)
         self._discovery: Discovery | None = None
-        if isinstance(seeds, Witnessing) and wait is not None:
-            self._discovery = WitnessedDiscovery(seeds, wait, timeout, self._counts)
+        if isinstance(seeds, Witnessing):
+            self._discovery = WitnessedDiscovery(seeds, options.settings, timeout, self._counts)
         elif seeds is not None:
             self._discovery = Discovery(seeds, timeout, self._counts, as_written=as_written)
         self._discovering: asyncio.Task[None] | None = None

@@ -277,7 +277,7 @@ class Watchdog:
         remedy = (
             "give discovery.witness() a wait of more than five times the age of the oldest answer that a "
             "name cache may return (stacked caches add up), at least "
-            f"{wait_for_lag(lag, self.node.settings):.0f} s, or use discovery.kubernetes()"
+            f"{wait_for_lag(lag):.0f} s, or use discovery.kubernetes()"
         )
         log.report(
             logging.WARNING,

@@ -17,7 +17,7 @@ from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import at_most
 from rapid.protocol.reasons import Cause, Reason
-from rapid.protocol.recovery.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, VALIDITY, wait_unit
+from rapid.protocol.recovery.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, listing_validity, wait_unit
 from rapid.protocol.recovery.siblings import SEARCH_VALIDITY, Sibling, SiblingSearch
 from rapid.protocol.recovery.witness import NO_DETAILS, Details
 from rapid.settings import Settings
@@ -112,7 +112,9 @@ class WitnessedDiscovery(Discovery):
     So a process joins only once it is listed, and never gets work that it may not do.
     """
 
-    def __init__(self, witness: Witnessing, wait: float, timeout: float, stats: Counter[str]) -> None:
+    def __init__(self, witness: Witnessing, settings: Settings, timeout: float, stats: Counter[str]) -> None:
+        wait = witness.choose_wait(settings)
+        self._validity = listing_validity(wait, settings)
         self._platform = find_platform(witness)
         super().__init__(witness.provide if self._platform is None else self._describe, timeout, stats)
         self._uses_late_records = False  # an old answer is no evidence
@@ -167,7 +169,7 @@ class WitnessedDiscovery(Discovery):
             if me in found:
                 if self._listed and clock() >= self._lapses_at:
                     resumed_at = asked_at
-                self._listed, self._lapses_at = found, asked_at + at_most(VALIDITY * self._wait)
+                self._listed, self._lapses_at = found, asked_at + at_most(self._validity)
             elif found:
                 some = ", ".join(map(str, found[:NAMED])) + ", ..." * (len(found) > NAMED)
                 self._problem = Reason(f"it lists {some}, but not this member's address {me}", Cause.WITNESS)

@@ -60,9 +60,7 @@ class Starvation:
             self._unanswered, self._turned_at = self._unanswered + (self._number is not None), now
         self._number, self._tried_at = 1 + context.rng.getrandbits(NUMBER_BITS), now
         keepers = [one for one in dict.fromkeys((view.first_voter, *view.voters)) if one != subject]
-        request = LeaseRequest(
-            context.me, view.cluster_id, view.version, self._number, context.lease.duration
-        )
+        request = LeaseRequest(context.me, view.cluster_id, view.version, self._number, context.lease.label)
         return [(keepers[self._unanswered % len(keepers)], request)] if keepers else []
 
     def on_lease(self, lease: Lease) -> None:

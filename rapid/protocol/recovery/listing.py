@@ -7,13 +7,13 @@ from math import inf
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import at_least, at_most
+from rapid.protocol.lease.durations import nominal
 from rapid.settings import Settings
 
 DEFAULT_WAIT, SHORTEST_WAIT = 7, 4
 """The default and the shortest time for which an address must be unlisted, in :func:`wait_unit`."""
 VALIDITY = 0.6
-"""The fraction of that wait for which a member relies on being listed. The rest covers its last lease, and
-the lag between its answers and those of the others."""
+"""The largest fraction of that wait for which a member relies on being listed."""
 STEADY = 0.4
 """The fraction of that wait for which others may overlook a listing, between two answers or by their lag."""
 LAG = 0.2
@@ -27,12 +27,20 @@ def wait_unit(settings: Settings) -> float:
 
     The time for which a witness must omit an address before it counts as gone is measured in this unit.
     """
-    return max(settings.lease, 2 * settings.probe_interval)
+    return max(nominal(settings.lease), 2 * settings.probe_interval)
 
 
-def wait_for_lag(lag: float, settings: Settings) -> float:
+def listing_validity(wait: float, settings: Settings) -> float:
+    """Return the seconds for which a member relies on being listed.
+
+    The rest of ``wait`` covers its last lease, and the lag between its answers and those of the others.
+    """
+    return min(VALIDITY * wait, (1 - LAG) * wait - settings.lease)
+
+
+def wait_for_lag(lag: float) -> float:
     """Return the shortest witness ``wait`` that is safe if members' lists differ by ``lag`` seconds."""
-    return max(lag / LAG, (lag + settings.lease) / (1 - VALIDITY))
+    return lag / LAG
 
 
 class Listing:
@@ -43,9 +51,10 @@ class Listing:
     member. docs/internals/ownership.md has the exact rules.
     """
 
-    def __init__(self, me: Endpoint, wait: float) -> None:
+    def __init__(self, me: Endpoint, wait: float, validity: float) -> None:
         self._me = me
         self.wait = wait
+        self.validity = validity
         self.addresses: tuple[Endpoint, ...] = ()
         # Listed
         self._until = -inf
@@ -80,7 +89,7 @@ class Listing:
 
         Return whether it lists this member for the first time, or again after its last listing has expired.
         """
-        until = asked_at + at_most(VALIDITY * self.wait)
+        until = asked_at + at_most(self.validity)
         is_valid, had_lapsed = self._me in addresses and now < until, not self.is_listed(now)
         self._apply_dropped(addresses, asked_at, now, is_valid=is_valid, had_lapsed=had_lapsed)
         if is_valid:

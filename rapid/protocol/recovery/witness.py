@@ -26,7 +26,7 @@ from rapid.protocol.messages import ProbeAck
 from rapid.protocol.reasons import Cause, Reason
 from rapid.protocol.recovery.embargo import tolerated_delay
 from rapid.protocol.recovery.lag import Lag
-from rapid.protocol.recovery.listing import VALIDITY, Listing, wait_for_lag
+from rapid.protocol.recovery.listing import Listing, listing_validity, wait_for_lag
 from rapid.protocol.recovery.node_context import NodeContext
 from rapid.protocol.recovery.siblings import NUMBER_BITS, Siblings, SiblingSearch
 
@@ -78,7 +78,7 @@ class Witness:
 
     def __init__(self, context: _Context, wait: float) -> None:
         self._context = context
-        self._listing = Listing(context.me, wait)
+        self._listing = Listing(context.me, wait, listing_validity(wait, context.settings))
         self.siblings: Siblings = Siblings(context, wait, lambda: self.has_claim)
         self._is_cleared = False
         """Whether this member has accounted for every process that may hold a lease in another cluster."""
@@ -139,7 +139,7 @@ class Witness:
         """Return why this member takes no part in exclusive work, as text for people; or None."""
         listing = self._listing
         if not self.is_listed(now):
-            return f"the witness has not listed {self._context.me} for {VALIDITY * listing.wait:.0f} s"
+            return f"the witness has not listed {self._context.me} for {listing.validity:.0f} s"
         if self._is_cleared:
             return None
         if rivals := ", ".join(map(str, self.siblings.find_rivals(now)[:NAMED])):
@@ -222,7 +222,7 @@ class Witness:
         self._crashed = details.crashed
         if addresses:
             lag = self._lag.measure(addresses, context.configuration, asked_at, now)
-            if wait_for_lag(lag, context.settings) > listing.wait:
+            if wait_for_lag(lag) > listing.wait:
                 context.stats["witness_lags"] += 1
                 self.lag = max(self.lag, lag)
         if context.gossip is not None or any(map(_has_quorum, self._answers.values())):
@@ -392,7 +392,7 @@ class Witness:
         return self._listing.is_informed and self.is_listed(now) and not self._find_unaccounted(now)
 
     def _find_unaccounted(self, now: float) -> list[Endpoint]:
-        horizon = now - VALIDITY * self._listing.wait  # the transport does not try to connect at each probe
+        horizon = now - self._listing.validity  # the transport does not try to connect at each probe
         silent = (one for one in self._listing.recent if one not in self._answers and one != self._context.me)
         return [address for address in silent if self._refused_at.get(address, -inf) < horizon]
 

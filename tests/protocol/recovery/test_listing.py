@@ -2,7 +2,7 @@
 
 import pytest
 
-from rapid.protocol.recovery.listing import Listing, wait_for_lag, wait_unit
+from rapid.protocol.recovery.listing import Listing, listing_validity, wait_for_lag, wait_unit
 from rapid.settings import Settings
 from tests.protocol.harness import at
 
@@ -21,12 +21,12 @@ def test_the_wait_is_counted_in_leases_or_in_searches():
 
 
 def test_a_new_member_is_not_listed_and_knows_of_nobody():
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     assert (listing.is_listed(-1e9), listing.is_informed, listing.addresses) == (False, False, ())
 
 
 def test_a_member_is_listed_from_the_beginning_of_the_look_up():
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     listing.record([ME, OTHER], 0, 3)
     assert listing.addresses == (ME, OTHER)
     assert listing.is_listed(VALID - 0.01)
@@ -35,13 +35,13 @@ def test_a_member_is_listed_from_the_beginning_of_the_look_up():
 
 @pytest.mark.parametrize(("addresses", "now"), [([], 0), ([OTHER], 0), ([ME], VALID)])
 def test_an_answer_without_this_member_or_a_late_one_lists_nothing(addresses, now):
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     assert listing.record(addresses, 0, now) is False
     assert (listing.is_listed(0), listing.addresses) == (False, ())
 
 
 def test_an_address_is_dropped_after_the_whole_wait():
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     answer(listing, [ME, OTHER], 0)
     answer(listing, [ME], 4, 8, WAIT - 0.01)
     assert (OTHER in listing.recent, listing.is_informed) == (True, False)
@@ -50,7 +50,7 @@ def test_an_address_is_dropped_after_the_whole_wait():
 
 
 def test_the_wait_runs_from_the_end_of_one_look_up_to_the_beginning_of_another():
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     listing.record([ME, OTHER], 0, 1)
     answer(listing, [ME], 4, 8)
     listing.record([ME], WAIT + 0.5, WAIT + 2)
@@ -58,7 +58,7 @@ def test_the_wait_runs_from_the_end_of_one_look_up_to_the_beginning_of_another()
 
 
 def test_a_failed_look_up_drops_nobody_and_ends_nothing():
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     answer(listing, [ME], 0, 4)
     answer(listing, [ME, OTHER], 5)
     answer(listing, [ME], 8, 12, 15)
@@ -69,7 +69,7 @@ def test_a_failed_look_up_drops_nobody_and_ends_nothing():
 
 @pytest.mark.parametrize("fails", [False, True])
 def test_the_wait_begins_anew_after_a_lapse(fails):
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     assert answer(listing, [ME], 0, 4, 8, 12) == [True, False, False, False]
     assert listing.is_informed
     if fails:
@@ -82,14 +82,14 @@ def test_the_wait_begins_anew_after_a_lapse(fails):
 
 
 def test_an_unlisted_member_does_not_collect_addresses_for_ever():
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     for number in range(1, 100):
         answer(listing, [at(number)], number)
     assert len(listing.recent) == WAIT
 
 
 def test_a_failed_look_up_does_not_shorten_the_wait():
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     answer(listing, [ME], 0)
     answer(listing, [], 1)
     assert not listing.is_informed
@@ -97,7 +97,7 @@ def test_a_failed_look_up_does_not_shorten_the_wait():
 
 @pytest.mark.parametrize("between", [[], [OTHER], None], ids=["failed", "without this member", "slow"])
 def test_the_wait_begins_anew_when_the_series_of_answers_breaks(between):
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     answer(listing, [ME], 0, 4, 8, 12)
     assert (listing.is_informed, listing.was_interrupted) == (True, False)
     if between is not None:
@@ -111,7 +111,7 @@ def test_the_wait_begins_anew_when_the_series_of_answers_breaks(between):
 
 @pytest.mark.parametrize(("last", "relies"), [(9.9, False), (10, True)])
 def test_a_brief_listing_counts_only_until_the_next_omission(last, relies):
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     answer(listing, [ME], 0, 4)
     answer(listing, [OTHER], 5)
     assert answer(listing, [ME], 6, last) == [False, False]
@@ -122,12 +122,17 @@ def test_a_brief_listing_counts_only_until_the_next_omission(last, relies):
 
 
 def test_a_new_member_stays_listed_while_two_caches_answer_in_turn():
-    listing = Listing(ME, 10)
+    listing = Listing(ME, 10, 6)
     for now in range(30):
         answer(listing, [OTHER] if now % 2 else [ME, OTHER], now)
         assert listing.is_listed(now)
 
 
-@pytest.mark.parametrize(("lag", "lease", "wait"), [(30, 2, 150), (1, 3, 10)])
-def test_the_wait_for_a_lag_also_covers_a_lease(lag, lease, wait):
-    assert wait_for_lag(lag, Settings.lan(lease=lease)) == pytest.approx(wait)
+@pytest.mark.parametrize(("lag", "lease"), [(30, 2), (2.8, 2), (2.8, 4), (1.6, 4), (8, 10)])
+def test_the_wait_for_a_lag_also_covers_a_listing_and_a_lease(lag, lease):
+    wait = wait_for_lag(lag)
+    assert wait / 4 < listing_validity(wait, Settings(lease=lease)) <= wait - lag - lease + 1e-9
+
+
+def test_members_with_the_default_leases_of_both_releases_wait_equally_long():
+    assert wait_unit(Settings()) == wait_unit(Settings(lease=2)) == 2
