@@ -83,9 +83,9 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
     async def handle(shard: int, payload: bytes, token: rapid.FencingToken) -> bytes:
         return b"%d" % await owned[shard].add(*json.loads(payload))
 
-    seeds = os.environ.get("SEEDS", "").split()
-    listen, majority = os.environ.get("LISTEN", "127.0.0.1:0"), len(seeds) // 2 + 1
-    cluster = rapid.Cluster(listen, seeds=seeds, bootstrap_expect=majority, cluster_name="invoices")
+    # without SEEDS, the workers of one host meet in a directory
+    seeds = os.environ.get("SEEDS", "").split() or rapid.discovery.directory("~/.cache/invoices")
+    cluster = rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="invoices")
     # At SIGTERM the server finishes its requests. Then the shards move, the member leaves, the pool closes.
     async with create_pool(os.environ["DATABASE_URL"]) as pool:
         await pool.execute(TABLES)

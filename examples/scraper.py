@@ -47,10 +47,8 @@ async def main(file: str, listen: str, *seeds: str) -> None:
     def list_targets() -> list[str]:
         return Path(file).read_text(encoding="utf-8").split()
 
-    metadata, majority = {"role": "scraper"}, len(seeds) // 2 + 1
-    async with rapid.Cluster(
-        listen, seeds=seeds, bootstrap_expect=majority, cluster_name="scrapers", metadata=metadata
-    ) as cluster:
+    metadata = {"role": "scraper"}
+    async with rapid.Cluster(listen, seeds=seeds, cluster_name="scrapers", metadata=metadata) as cluster:
         await divide(cluster, list_targets, scrape)
 
 

@@ -1,7 +1,7 @@
 """Each customer's orders queue up on one replica, which ships them in turn. Any replica accepts them.
 
 The queues move with their shards, and are lost in a crash. Start three replicas, each with its own ``LISTEN``
-and ``--port``. A single replica needs no ``SEEDS``:
+and ``--port``. The workers of one host need no ``SEEDS``:
 
     export SEEDS="127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402"
     LISTEN=127.0.0.1:7400 uvicorn examples.sharded_orders:app --port 8000
@@ -25,9 +25,9 @@ watchers: defaultdict[str, set[asyncio.Queue[str]]] = defaultdict(set)
 
 
 def member() -> rapid.Cluster:
-    seeds = os.environ.get("SEEDS", "").split()
-    listen, majority = os.environ.get("LISTEN", "127.0.0.1:0"), len(seeds) // 2 + 1
-    return rapid.Cluster(listen, seeds=seeds, bootstrap_expect=majority, cluster_name="orders")
+    # without SEEDS, the workers of one host meet in a directory
+    seeds = os.environ.get("SEEDS", "").split() or rapid.discovery.directory("~/.cache/orders")
+    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="orders")
 
 
 async def restore(shard: str, state: bytes | None) -> None:

@@ -12,9 +12,9 @@ counters: dict[int, Counter[str]] = {}
 
 
 def member() -> rapid.Cluster:
-    seeds = os.environ.get("SEEDS", "").split()
-    listen, majority = os.environ.get("LISTEN", "127.0.0.1:0"), len(seeds) // 2 + 1
-    return rapid.Cluster(listen, seeds=seeds, bootstrap_expect=majority, cluster_name="tenants")
+    # without SEEDS, the workers of one host meet in a directory
+    seeds = os.environ.get("SEEDS", "").split() or rapid.discovery.directory("~/.cache/tenants")
+    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="tenants")
 
 
 async def save(shard: int) -> bytes:

@@ -18,7 +18,6 @@ def member() -> rapid.Cluster:
         listen,
         advertise=os.environ.get("ADVERTISE", "auto" if listen.startswith(("0.0.0.0:", "[::]:")) else None),
         seeds=seeds or rapid.discovery.directory(directory),
-        bootstrap_expect=len(seeds) // 2 + 1,  # a seed that is cut off cannot found a second cluster
         cluster_name=os.environ.get("CLUSTER_NAME", "web"),
         tls=rapid.TLS.from_environment(required=not listen.startswith("127.")),  # reads RAPID_SECRET
     )

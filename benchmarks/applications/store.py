@@ -37,7 +37,11 @@ async def run(membership: str, me: str, everyone: list[str]) -> None:
             await heartbeats.follow(me, data, server, leads)
             return
         cluster = rapid.Cluster(
-            me, seeds=everyone[:1], metadata={"role": "store", "data": data[me]}, tls=False
+            me,
+            seeds=everyone[:1],
+            bootstrap_expect=1,
+            metadata={"role": "store", "data": data[me]},
+            tls=False,
         )
         async with cluster:
             await follow(cluster, server, leads)

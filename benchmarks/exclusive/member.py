@@ -59,7 +59,12 @@ async def run(options: argparse.Namespace) -> None:
     loop.add_signal_handler(signal.SIGTERM, leaves.set)
     settings = BASES[options.settings]()
     cluster = rapid.Cluster(
-        options.listen, seeds=options.seed, votes=not options.no_vote, settings=settings, tls=False
+        options.listen,
+        seeds=options.seed,
+        bootstrap_expect=1,
+        votes=not options.no_vote,
+        settings=settings,
+        tls=False,
     )
     await cluster.bind()
     report("listening", endpoint=options.listen)

@@ -79,8 +79,7 @@ def prepare_rapid(setup: Setup) -> Program:
         async with rapid.Cluster("127.0.0.1:0", tls=tls):  # so that no phase includes the start of gRPC
             pass
         context.await_release()
-        majority = len(setup.addresses) // 2 + 1
-        cluster = rapid.Cluster(context.address, seeds=setup.addresses, bootstrap_expect=majority, tls=tls)
+        cluster = rapid.Cluster(context.address, seeds=setup.addresses, tls=tls)
         async with cluster, AsyncExitStack() as stack:
             cluster.subscribe(show)
             if setup.shards:

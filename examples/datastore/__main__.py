@@ -16,8 +16,7 @@ from examples.datastore.server import Server
 
 
 async def main(listen: str, data: str, servers: str, *seeds: str) -> None:
-    metadata, majority = {"role": "store", "data": data}, len(seeds) // 2 + 1
-    cluster = rapid.Cluster(listen, seeds=seeds, bootstrap_expect=majority, metadata=metadata)
+    cluster = rapid.Cluster(listen, seeds=seeds, metadata={"role": "store", "data": data})
     async with Server(data, servers.split(",")) as server, cluster:
         await follow(cluster, server, lambda leader: print(f"{leader} serialises", flush=True))
 

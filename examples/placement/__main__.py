@@ -28,8 +28,7 @@ async def main(path: str, listen: str, *seeds: str) -> None:
         print(f"{shard} is mine as of view {token.version}", flush=True)
         await asyncio.Event().wait()
 
-    metadata, majority = {"capacity": "120"}, len(seeds) // 2 + 1
-    async with rapid.Cluster(listen, seeds=seeds, bootstrap_expect=majority, metadata=metadata) as cluster:
+    async with rapid.Cluster(listen, seeds=seeds, metadata={"capacity": "120"}) as cluster:
         print(f"I am {cluster.endpoint}; Ctrl-C to leave", flush=True)
         try:
             async with working(cluster, path, work):

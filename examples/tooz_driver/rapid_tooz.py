@@ -77,10 +77,7 @@ class Process:
         tls = rapid.TLS.from_environment(required=False)
         if tls is None and not listen.startswith(("127.", "localhost:", "[::1]")):
             logging.getLogger(__name__).warning("listening on %s without TLS: set RAPID_SECRET", listen)
-        expected = len(seeds) // 2 + 1 if votes else 1
-        cluster = blocking.Cluster(
-            listen, seeds=seeds, bootstrap_expect=expected, votes=votes, settings=settings, tls=tls
-        )
+        cluster = blocking.Cluster(listen, seeds=seeds, votes=votes, settings=settings, tls=tls)
         with ExitStack() as stack:
             stack.enter_context(cluster)
             self.locks = stack.enter_context(blocking.locks(cluster, "tooz"))

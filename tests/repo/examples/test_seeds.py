@@ -30,7 +30,8 @@ def test_a_seed_that_starts_behind_a_partition_waits_for_the_others(name, monkey
     if name.startswith("placement"):
         require("ortools")
     monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
-    monkeypatch.setenv("SEED_DIRECTORY", str(tmp_path))
+    for variable in ("HOME", "USERPROFILE"):  # without seeds, the services use a directory there
+        monkeypatch.setenv(variable, str(tmp_path))
     example, create, members = import_module(f"examples.{name}"), rapid.Cluster, {}
 
     def intercept(listen, **options):
