@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from functools import partial
-from importlib.util import find_spec
 from itertools import product
 from multiprocessing import get_context
 from pathlib import Path
@@ -22,10 +21,10 @@ from random import Random
 from statistics import median
 from tempfile import TemporaryDirectory
 from time import thread_time
-from typing import TYPE_CHECKING
 
 import rapid
 from benchmarks.output import Result, record
+from rapid._member.runtime.event_log import Lifecycle
 from rapid._member.runtime.state_file import StateFile
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
@@ -36,18 +35,10 @@ from rapid.proto.frames import FRAME_LIMIT, FrameReader, FrameWriter
 from rapid.protocol import transitions
 from rapid.protocol.messages import Decided, GossipBatch, Message, Snapshot
 from rapid.protocol.node import Node
+from rapid.protocol.options import NodeOptions
 from rapid.protocol.outputs import Installed, Notify, Reply, Save, Send
 from rapid.settings import Settings
-
-RELEASED_LAYOUT = find_spec("rapid.views") is None
-"""Whether this is release 0.1.0, which has other private modules."""
-if RELEASED_LAYOUT and not TYPE_CHECKING:
-    from rapid.changes import ChangeTranslator
-    from rapid.runtime.lifecycle import Lifecycle
-else:
-    from rapid._member.runtime.event_log import Lifecycle
-    from rapid.protocol.options import NodeOptions
-    from rapid.views.translator import ChangeTranslator
+from rapid.views.translator import ChangeTranslator
 
 SETTINGS = Settings()
 CLUSTER = ClusterId(bytes(range(16)))
@@ -66,8 +57,6 @@ def make_member(number: int, entries: int, *, votes: bool = True) -> Member:
 
 
 def make_node(me: Member, *, durable: bool) -> Node:
-    if RELEASED_LAYOUT and not TYPE_CHECKING:
-        return Node(me.endpoint, SETTINGS, Random(0), metadata=me.metadata, votes=me.votes, durable=durable)
     options = NodeOptions(settings=SETTINGS, metadata=me.metadata, votes=me.votes, durable=durable)
     return Node(me.endpoint, Random(0), options)
 
@@ -110,10 +99,7 @@ class Process:
 
     def enter(self, configuration: Configuration) -> None:
         """Make the node a member of this configuration."""
-        if RELEASED_LAYOUT and not TYPE_CHECKING:
-            self.call(lambda now: transitions.enter(self.node._parts, configuration, now))
-        else:
-            self.call(lambda now: transitions.enter(self.node._parts, configuration, (), now))
+        self.call(lambda now: transitions.enter(self.node._parts, configuration, (), now))
 
     def call(self, step: Callable[[float], object]) -> None:
         """Run one input of the node, and the steps that it leaves due."""

@@ -30,6 +30,7 @@ from rapid._tools.bench.addresses import free_addresses
 
 ROOT = Path(__file__).parents[2]
 LOADS = ("loop", "uvloop", "threads", "blocking", "json", "fastapi", "long", "frozen", "idle")
+SYSTEMS = ("rapid", "kinship", "none")
 SETTLE = 5.0
 """Seconds between the complete view and the load, in which the jobs start."""
 
@@ -38,12 +39,10 @@ def find_interpreter(system: str) -> tuple[str, str]:
     """Return the Python that runs a system, and the folder that it imports the library from."""
     if system in ("rapid", "none"):
         return sys.executable, str(ROOT)
-    build = ROOT / "benchmarks" / "peers" / system.replace("rapid", "release") / "build"
+    build = ROOT / "benchmarks" / "peers" / system / "build"
     built = subprocess.check_output([build], env=os.environ | {"PYTHON": sys.executable}, text=True)
     home = Path(built.split()[-1]).parent
-    if system == "kinship":
-        return str(home / "venv" / "bin" / "python"), str(home / "source")
-    return sys.executable, str(next(home.glob("*/rapid")).parent)
+    return str(home / "venv" / "bin" / "python"), str(home / "source")
 
 
 def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Result, None, None]:
@@ -128,7 +127,7 @@ def run_all(options: argparse.Namespace) -> Iterator[Result]:
 def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.busy", description=__doc__)
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS[:6])
-    parser.add_argument("--systems", nargs="+", default=["rapid", "rapid-0.6.0", "kinship", "none"])
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
     parser.add_argument("--seconds", type=float, default=300, help="how long each load lasts")
     parser.add_argument("--runs", type=int, default=1, help="turns of each system")
     parser.add_argument("--busy", type=int, choices=range(1, SIZE + 1), default=1, help="busy processes")

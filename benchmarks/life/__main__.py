@@ -19,7 +19,7 @@ from pathlib import Path
 
 from benchmarks.life.service import PHASES, TWO_OWNERS
 from benchmarks.output import Result, record
-from benchmarks.paper.plan import RELEASES, WORKLOADS
+from benchmarks.paper.plan import WORKLOADS
 from rapid._tools.bench.addresses import free_addresses
 from rapid._tools.bench.checkout import ROOT
 from rapid._tools.bench.namespaces import SHARED, leave_network
@@ -27,13 +27,13 @@ from rapid._tools.bench.peers import BUILT, build, named
 from rapid._tools.bench.progress import Progress
 
 KINSHIP = "kinship-raised"
-SYSTEMS = ("rapid", RELEASES[0], KINSHIP)
+SYSTEMS = ("rapid", KINSHIP)
 
 
 def measure(system: str, workload: str, options: argparse.Namespace) -> Iterator[Result]:
     """Run one service, and yield a result for each phase, including those that it has not reached."""
     built = BUILT / named(system).folder
-    tree = ROOT if system == "rapid" else next(built.glob("*/rapid")).parent
+    tree = built / "source" if system == KINSHIP else ROOT
     python, library = (
         (built / "venv/bin/python", "kinship") if system == KINSHIP else (sys.executable, "rapid")
     )

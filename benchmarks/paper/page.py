@@ -7,7 +7,7 @@ from dataclasses import replace
 from statistics import median
 
 from benchmarks.exclusive.figures import NAMES
-from benchmarks.paper.plan import IN_TURN, OURS, RECOMMENDED, RELEASES, VOTERS, WORKLOADS
+from benchmarks.paper.plan import IN_TURN, OURS, RECOMMENDED, VOTERS, WORKLOADS
 from benchmarks.paper.results import STEP, Results, label
 from benchmarks.paper.tables import Entry, Figure, Table
 from benchmarks.torchrun.scenarios import SCENARIOS
@@ -183,17 +183,8 @@ def _mark_small_churn(entry: Entry) -> Entry:
     return entry
 
 
-def releases(results: Results) -> Table:
-    """Return this version beside the releases, with its median divided by that of the last release."""
-    table = _compare("Against the releases", results.of("releases"), [OURS[0], *RELEASES])
-    table.header = [*table.header, f"ratio to {label(RELEASES[0])}"]
-    for row in table.rows:
-        row.append(_divide(*(cell for cell in row[1:3] if isinstance(cell, Figure))))
-    return table
-
-
 def bootstrap(results: Results) -> Table:
-    """Return the bootstrap at several sizes, for this version, the releases and kinship."""
+    """Return the bootstrap at several sizes, for this version and kinship."""
     return _tabulate_sizes("Warm bootstrap, s", results.of("bootstrap"))
 
 
@@ -431,7 +422,6 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "sizes": sizes,
     "setups": setups,
     "one-core": one_core,
-    "releases": releases,
     "larger": larger,
     "slowed": slowed,
     "faults": faults,

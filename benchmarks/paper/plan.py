@@ -20,8 +20,6 @@ from rapid._tools.bench.results import FAULTS
 OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
-RELEASES = ("rapid-0.11.0", "rapid-0.10.0")
-"""The last release comes first."""
 ONE_SEED, RECOMMENDED = Joining(), Joining(3, encrypt=True)
 WORKLOADS = {"views": 1.0, "shards": 0.6, "messages": 0.6}
 """What the members of a service do, and its size as a share of ``Scale.nodes``."""
@@ -192,7 +190,7 @@ def _peers(setup: Setup, number: int) -> Batches:
 
 
 def _bootstrap(setup: Setup, number: int) -> Batches:
-    peers = [OURS[0], *RELEASES, *(peer for peer in setup.peers if peer.startswith("kinship"))]
+    peers = [OURS[0], *(peer for peer in setup.peers if peer.startswith("kinship"))]
     for nodes in setup.scale.bootstraps:
         yield [_bench(setup, "bootstrap", ["bootstrap"], peers, nodes, number, 2 + nodes / 7, settle=0.5)], 1
 
@@ -231,10 +229,6 @@ def _sizes(setup: Setup, number: int) -> Batches:
     options = {"members-per-process": 50, "slow": 1, "settle": 0.5, "limit": 60}
     for nodes in (6, 12) if setup.scale.is_small else (100, 250, 500, 1000):
         yield [_bench(here, "sizes", ["bootstrap"], peers, nodes, number, nodes / 12, **options)], 1
-
-
-def _releases(setup: Setup, number: int) -> Batches:
-    yield [_bench(setup, "releases", ["lifecycle"], [OURS[0], *RELEASES], setup.scale.nodes, number, 45)], 1
 
 
 def _larger(setup: Setup, number: int) -> Batches:
@@ -311,7 +305,7 @@ def _cold(setup: Setup, number: int) -> Batches:
 
 
 def _life(setup: Setup, number: int) -> Batches:
-    others = [RELEASES[0], *(peer for peer in setup.peers if peer == "kinship-raised")]
+    others = [peer for peer in setup.peers if peer == "kinship-raised"]
     systems = " ".join(["rapid", *others][:: 1 if number % 2 else -1])
     small = " --idle=0.5 --restarts=1" * setup.scale.is_small
     for workload, share in WORKLOADS.items():
@@ -473,12 +467,11 @@ class Part:
 PARTS = {
     "plain": Part("bootstrap, idle, crash, freeze and restarts of a plain program", _plain),
     "peers": Part("the same for the other libraries, and a restart among five for all", _peers),
-    "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
+    "bootstrap": Part("bootstrap of 30, 100 and 200, beside kinship", _bootstrap),
     "separate": Part("bootstrap of 100 to 500 separate processes, with memberlist and kinship", _separate),
     "sizes": Part("the same for 100 to 1,000 members, with 50 in each process", _sizes),
     "setups": Part("encrypted bootstrap of 100 and 250: one seed, three, all, and a witness", _setups),
     "one-core": Part("bootstrap of 100 and 400 separate processes on one core, with kinship", _one_core),
-    "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "slowed": Part("bootstrap and crash of 1,000 and 2,000 on one machine, with slowed timers", _slowed),
     "spread": Part("bootstrap with joiners that begin within 10 s, for the paper's table 1", _spread),
@@ -486,7 +479,7 @@ PARTS = {
     "stability": Part("view changes in ten minutes of the paper's two faults; needs root", _stability),
     "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),
-    "life": Part("the life of a service with views, shards or messages, beside a release and kinship", _life),
+    "life": Part("the life of a service with views, shards or messages, beside kinship", _life),
     "calls": Part("latency and throughput of calls", _calls),
     "publish": Part("messages to all members, beside Redis; needs redis-server", _publish),
     "locks": Part("locks, beside ZooKeeper's where it is installed", _locks),

@@ -22,14 +22,13 @@ _TIMEOUT = re.compile(r"timed out after (\S+ s)")
 _LABELS = {
     "rapid-embedded": "rapid",
     "rapid-voters": "rapid, five voters",
-    "rapid-release": "0.1.0",
     "zookeeper": "ZooKeeper",
 }
 
 
 def label(system: str) -> str:
     """Return a system's name in a table."""
-    return _LABELS.get(system, re.sub(r"^rapid-(?=\d)", "", system))
+    return _LABELS.get(system, system)
 
 
 def read_runs(folder: Path) -> list[Run]:

@@ -52,7 +52,7 @@ def list_rows(runs: Iterable[Run]) -> list[Row]:
 
 
 def _list_additions(run: Run) -> Row:
-    """Return the columns added since 0.6.0. They must not move or replace an older column."""
+    """Return the last columns. They must not move or replace another column."""
     return {
         "seed": None if run.measurements else run.seed,  # a script has its own
         "platform": run.origin.platform,

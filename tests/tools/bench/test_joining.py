@@ -28,7 +28,6 @@ def parse(text):
     [
         ("--seeds witness --peers rapid,memberlist,kinship", "memberlist, kinship"),
         ("--encrypt --peers zookeeper", "zookeeper"),
-        ("--seeds all --peers rapid-0.10.0,rapid-0.2.0", "with rapid-0.2.0"),
         ("--seeds 4", "--seeds 4"),
         ("--seeds 3 --simulated 10", "--simulated"),
         ("--seeds 3 --slow 2", "--seeds=3"),

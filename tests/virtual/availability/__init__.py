@@ -1,1 +1,1 @@
-"""A fixed set of stories, run against this code and the last releases: ``make availability``."""
+"""A fixed set of stories, run against this code and the last release: ``make availability``."""

@@ -1,26 +1,21 @@
-"""Prints how this code and the last releases fare in the same stories: python -m
-tests.virtual.availability.
-"""
+"""Prints how this code and the last release fare in the same stories."""
 
 from __future__ import annotations
 
 import argparse
 import hashlib
 import inspect
-import io
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
-import tarfile
 from math import inf
 from pathlib import Path
 from statistics import mean, median
 
-from rapid._deprecated.moved import MODULES
-from scripts.releases import COMMITS
+from scripts.releases import COMMITS, LAST
+from scripts.uv import unpack
 from tests.virtual.availability import work
 from tests.virtual.availability.tell import STORIES
 
@@ -43,36 +38,8 @@ reports of a lost quorum, and runs that did not heal unaided.
 
 
 def export(version):
-    """Return a folder with the library of a release.
-
-    A release with virtual time gets today's test kit, so that all columns have one model of the network.
-    """
-    folder = BUILD / version
-    shutil.rmtree(folder / "rapid", ignore_errors=True)
-    command = ["git", "archive", COMMITS[version], "rapid"]
-    archive = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(folder, filter="data")
-    if (folder / "rapid/testing/virtual_network.py").exists():
-        shutil.copytree(ROOT / "rapid/testing", folder / "rapid/testing", dirs_exist_ok=True)
-        lend_threads(folder / "rapid/testing")
-        use_former_paths(folder)
-    return folder
-
-
-def lend_threads(kit):
-    """Give the kit its own copy of today's module for threads, which the release may lack."""
-    shutil.copytree(ROOT / "rapid/_base/concurrency", kit / "concurrency")
-    for file in (kit / "network.py", *kit.glob("concurrency/*.py")):
-        file.write_text(file.read_text().replace("rapid._base.concurrency", "rapid.testing.concurrency"))
-
-
-def use_former_paths(folder):
-    """Have the kit import each module that has moved from where this release has it."""
-    former = {new: old for old, new in MODULES.items() if (folder / f"{old.replace('.', '/')}.py").exists()}
-    for file in (folder / "rapid/testing").rglob("*.py"):
-        text = re.sub(r"\brapid\._(?:base|member|features|tools)\b", "rapid", file.read_text())
-        file.write_text(re.sub(r"(?<=from )rapid[\w.]+", lambda found: former.get(found[0], found[0]), text))
+    """Return a folder with the library of a release."""
+    return unpack(COMMITS[version], BUILD / version / "source", "rapid")
 
 
 def run(folder, first_seeds, seeds):
@@ -89,10 +56,7 @@ def find_cache(version, name):
     sources = [Path(__file__).with_name(shared) for shared in ("membership.py", "realism.py")]
     sources.append(Path(inspect.getfile(getattr(STORIES[name], "func", STORIES[name]))))
     if name in work.STORIES:
-        sources += [
-            ROOT / "tests/virtual/worlds/availability.py",
-            *sorted((ROOT / "rapid/testing").rglob("*.py")),
-        ]
+        sources.append(ROOT / "tests/virtual/worlds/availability.py")
     key = hashlib.sha256(b"".join((name.encode(), *map(Path.read_bytes, sources)))).hexdigest()[:16]
     return BUILD / version / f"{key}.json"
 
@@ -101,27 +65,23 @@ def run_release(version, names, seeds):
     """Return the results of a release, and run only the seeds that no earlier call has run."""
     files = {name: find_cache(version, name) for name in names}
     results = {name: json.loads(file.read_text()) if file.exists() else [] for name, file in files.items()}
-    known = {name: len(runs) for name, runs in results.items() if isinstance(runs, list)}
-    if missing := {name: count for name, count in known.items() if count < seeds}:
+    if missing := {name: len(runs) for name, runs in results.items() if len(runs) < seeds}:
         for name, runs in run(export(version), missing, seeds).items():
-            results[name] = runs if isinstance(runs, str) else results[name] + runs
+            results[name] += runs
             files[name].write_text(json.dumps(results[name]))
-    return {name: runs if isinstance(runs, str) else runs[:seeds] for name, runs in results.items()}
+    return {name: runs[:seeds] for name, runs in results.items()}
 
 
 def is_worse(runs, released):
     """Return whether these runs are clearly slower than the best release's, or evict more members."""
-    others = [other for other in released if not isinstance(other, str)]
-    if not others:
+    if not released:
         return False
-    stayed, *stays = (median(one.get("stayed", 0) for one in column) for column in (runs, *others))
-    evicted, *evictions = (sum(one.get("evictions", 0) for one in column) for column in (runs, *others))
+    stayed, *stays = (median(one.get("stayed", 0) for one in column) for column in (runs, *released))
+    evicted, *evictions = (sum(one.get("evictions", 0) for one in column) for column in (runs, *released))
     return stayed > TOLERANCE * min(stays) or evicted > min(evictions)
 
 
 def format_cell(runs):
-    if isinstance(runs, str):
-        return "cannot run"
     parts = []
     if stays := [one["stayed"] for one in runs if "stayed" in one]:
         parts.append("stays" if median(stays) == inf else f"{median(stays):.1f} s")
@@ -161,9 +121,7 @@ def main(arguments=None):
         "--only", default="", metavar="PATTERN", help="the stories whose names match, such as 'spike/(3|5)$'"
     )
     parser.add_argument("--seeds", type=int, default=5, help="runs of each story")
-    parser.add_argument(
-        "--releases", nargs="*", choices=COMMITS, default=list(COMMITS)[-2:], help="by default the last two"
-    )
+    parser.add_argument("--releases", nargs="*", choices=COMMITS, default=[LAST], help="by default the last")
     options = parser.parse_args(arguments)
     if options.seeds < 1:
         parser.error("--seeds must be at least 1")
@@ -172,9 +130,6 @@ def main(arguments=None):
     columns = {version: run_release(version, names, options.seeds) for version in options.releases}
     columns[HERE] = run(ROOT, dict.fromkeys(names, 0), options.seeds)
     print(format_table(names, columns), LEGEND.format(seeds=options.seeds), sep="\n")
-    for version, results in columns.items():
-        for reason in sorted({results[name] for name in names if isinstance(results[name], str)}):
-            print(f"{version} cannot run some stories: {reason}.")
 
 
 if __name__ == "__main__":

@@ -12,14 +12,12 @@ from math import inf
 from rapid import simulation
 from rapid.simulation import ANY, Link, Uniform
 from tests.virtual.availability.membership import (
-    Unsupported,
     count_evictions,
     deafen,
     form,
     kill,
     lose,
     power_off,
-    require_tcp,
 )
 from tests.virtual.availability.realism import delay_timers, time_out_stream
 
@@ -35,8 +33,6 @@ class Leases:
     """Has every member hold a lease, and records whose work would have been cancelled."""
 
     def __init__(self, world):
-        if not hasattr(world.live[0].node, "use_lease"):
-            raise Unsupported("it has no leases")
         self._world, self._until, self.interrupted = world, {}, set()
         world.subscribe(self._follow)
         for process in world.live:
@@ -57,7 +53,6 @@ class Leases:
 
 def interrupt(world, groups, seconds):
     """Stall the TCP connections between these groups."""
-    require_tcp()
     for senders, receivers in permutations(groups, 2):
         world.link(senders, receivers, Link(loss=1.0, tcp=True))
     world.run(seconds)
@@ -140,8 +135,6 @@ def starve(world, members):
 
 
 def make_processors(**costs):
-    if not hasattr(getattr(simulation, "Processors", None), "prompt_timers"):
-        raise Unsupported("its simulated timers wait behind messages, unlike real ones")
     return simulation.Processors(**costs, cores=2, prompt_timers=True)
 
 

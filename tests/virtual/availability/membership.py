@@ -1,8 +1,7 @@
-"""Stories of faulty members and of noise. They use only the simulator, which every release has."""
+"""Stories of faulty members and of noise. They use only the simulator."""
 
 from __future__ import annotations
 
-import inspect
 from functools import partial
 from math import inf
 from random import Random
@@ -13,10 +12,6 @@ from rapid.simulation import ANY, Flap, Link, Uniform, World
 WAIT = 60.0
 """Seconds for which a fault lasts, unless its victims are removed earlier."""
 HEALS_WITHIN = 120.0
-
-
-class Unsupported(Exception):
-    """This release cannot run the story."""
 
 
 # what happens before the fault
@@ -33,15 +28,8 @@ def spike(world):
     world.run(10.0)
 
 
-def require_tcp():
-    if "tcp" not in inspect.signature(Link).parameters:
-        raise Unsupported("its simulator has no TCP loss")
-
-
 def lose(fraction, world, *, tcp, seconds=30.0):
-    if tcp:
-        require_tcp()
-    world.link(ANY, ANY, Link(loss=fraction, **{"tcp": True} if tcp else {}))
+    world.link(ANY, ANY, Link(loss=fraction, tcp=tcp))
     world.run(seconds)
 
 

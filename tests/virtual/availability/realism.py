@@ -1,4 +1,4 @@
-"""Gives a world the flaws of real processes. It also works with the simulators of the releases."""
+"""Gives a world the flaws of real processes."""
 
 from __future__ import annotations
 

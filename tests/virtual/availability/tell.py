@@ -13,11 +13,8 @@ STORIES = membership.STORIES | grid.STORIES | tree.STORIES | weak_spots.STORIES 
 
 
 def tell(name, seeds, first=0):
-    """Return the figures of each seed, or the reason why this library cannot run the story."""
-    try:
-        return [STORIES[name](seed) for seed in range(first, seeds)]
-    except membership.Unsupported as reason:
-        return str(reason)
+    """Return the figures of each seed."""
+    return [STORIES[name](seed) for seed in range(first, seeds)]
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ import pytest
 from rapid.testing import virtual
 from tests.virtual.availability import __main__ as table
 from tests.virtual.availability import ablation
-from tests.virtual.availability.__main__ import main, use_former_paths
+from tests.virtual.availability.__main__ import main
 from tests.virtual.availability.membership import form
 from tests.virtual.availability.rules import RULES
 from tests.virtual.availability.switch import switch_off
@@ -55,26 +55,6 @@ async def test_the_member_beside_an_isolated_majority_is_not_healthy(network) ->
     assert measure(network, healed=False).evictions == 0
 
 
-def test_the_kit_imports_a_moved_module_from_where_the_release_has_it(tmp_path) -> None:
-    for file in ("rapid/runtime/environment.py", "rapid/testing/kit.py"):
-        (kit := tmp_path / file).parent.mkdir(parents=True)
-        kit.write_text(
-            "from rapid._member.process.environment import a\nfrom rapid._base.grpc_import import b"
-        )
-    use_former_paths(tmp_path)
-    assert kit.read_text() == "from rapid.runtime.environment import a\nfrom rapid.grpc_import import b"
-
-
-@pytest.mark.verify
-def test_the_table_has_the_last_releases(capsys) -> None:
-    main(["--seeds", "1", "--releases", "0.2.0", "0.3.0", "0.4.0", "--only", "is killed$|owners are idle"])
-    heading, _, killed, idle, *_, remark = capsys.readouterr().out.splitlines()
-    assert heading.replace(" ", "") == "|story|0.2.0|0.3.0|0.4.0|main|"
-    assert killed.count("1 view") == 4
-    assert idle.count("frames/s") == 3
-    assert remark == "0.2.0 cannot run some stories: it has no virtual time for real members."
-
-
 def test_each_seed_has_its_own_overlay() -> None:
     assert len({form(5, seed)[0].newest.endpoints for seed in range(3)}) == 3
 
@@ -91,18 +71,18 @@ def test_a_release_runs_each_seed_once(monkeypatch, tmp_path) -> None:
         asked.append(first_seeds)
         return {name: tell(name, seeds, first) for name, first in first_seeds.items()}
 
-    (tmp_path / "0.4.0").mkdir()
+    (tmp_path / table.LAST).mkdir()
     for name, value in ("BUILD", tmp_path), ("export", str), ("run", run):
         monkeypatch.setattr(table, name, value)
     cell = "killed/quiet/3"
-    results = [table.run_release("0.4.0", [cell], seeds)[cell] for seeds in (1, 2, 1)]
+    results = [table.run_release(table.LAST, [cell], seeds)[cell] for seeds in (1, 2, 1)]
     assert asked == [{cell: 0}, {cell: 1}]
     assert results == [tell(cell, seeds) for seeds in (1, 2, 1)]
 
 
 @pytest.mark.parametrize(("stayed", "evictions", "is_worse"), [(1.1, 0, False), (1.2, 0, True), (1, 1, True)])
 def test_a_cell_is_compared_with_the_best_release(stayed, evictions, is_worse) -> None:
-    released = [[{"stayed": 1, "evictions": 2}], [{"stayed": 5, "evictions": 0}], "cannot run"]
+    released = [[{"stayed": 1, "evictions": 2}], [{"stayed": 5, "evictions": 0}]]
     assert table.is_worse([{"stayed": stayed, "evictions": evictions}], released) is is_worse
 
 
@@ -122,8 +102,9 @@ def test_each_rule_can_be_switched_off_and_stands_in_the_readme() -> None:
         assert f"| {rule.name} | {rule.story} |" in readme
 
 
-def test_the_last_release_runs_with_the_present_kit(monkeypatch, tmp_path) -> None:
+def test_the_table_has_the_last_release(monkeypatch, tmp_path, capsys) -> None:
     monkeypatch.setattr(table, "BUILD", tmp_path)
-    stories = ["killed/quiet/3", "5 owners are idle"]
-    [killed], [idle] = table.run_release(list(table.COMMITS)[-1], stories, 1).values()
-    assert (killed["views"], idle["healed"]) == (1, True)
+    main(["--seeds", "1", "--only", "^killed/quiet/3$|5 owners are idle"])
+    heading, _, killed, idle, *_ = capsys.readouterr().out.splitlines()
+    assert heading.replace(" ", "") == f"|story|{table.LAST}|main|"
+    assert (killed.count("1 view"), idle.count("frames/s")) == (2, 2)

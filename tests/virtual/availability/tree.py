@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-from contextlib import contextmanager, nullcontext
 from functools import partial
 from random import Random
 from unittest.mock import patch
@@ -49,16 +47,6 @@ def time_out_streams(seed):
     return count_floods(*form(SIZE, seed), 2, strike)
 
 
-@contextmanager
-def scale_slow_start():
-    """Have a small cluster open its connections as thousands do, if its release makes that difference."""
-    module = sys.modules.get("rapid.detection.slow_start")
-    # up to 0.9.0 the threshold counts joiners, and later the intervals that they took to gather
-    threshold = 0 if hasattr(module, "SPREAD") else 100
-    with patch.object(module, "SLOW_START", threshold) if module else nullcontext():
-        yield
-
-
 def kill_after_bootstrap(size, seed):
     """Two members are killed while the others open their connections, which takes two cores 6 s."""
     cost = 0.6 / size
@@ -68,7 +56,7 @@ def kill_after_bootstrap(size, seed):
     members = add_members(world, size, size, seed)
     world.start(members[0])
     world.expect_agreement(within=10.0)
-    with scale_slow_start():
+    with patch("rapid.detection.slow_start.SLOW_START", 0):  # a small cluster then connects as thousands do
         world.start()
         world.expect_agreement(within=60.0)
     world.run(2.0)

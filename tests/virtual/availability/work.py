@@ -8,7 +8,6 @@ from functools import partial
 
 import rapid
 import rapid.testing
-from tests.virtual.availability.membership import Unsupported
 from tests.virtual.worlds.availability import measure
 
 
@@ -91,9 +90,6 @@ async def strike_at_random(workers, members):
 
 
 def tell(size, story, seed):
-    if not hasattr(rapid.testing, "VirtualNetwork"):
-        raise Unsupported("it has no virtual time for real members")
-
     async def main(network):
         workers = Workers(network)
         members = list(await network.start(size, app=workers.work))

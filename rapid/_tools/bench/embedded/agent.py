@@ -43,7 +43,7 @@ def _parse_options() -> argparse.Namespace:
 
 
 def _set_up(options: argparse.Namespace) -> dict[str, Any]:
-    """Return only the arguments of ``Cluster`` that were given, because early releases lack the others."""
+    """Return only the arguments of ``Cluster`` that were given, since a compared commit may lack others."""
 
     async def list_replicas() -> list[str]:
         return list(options.seed)

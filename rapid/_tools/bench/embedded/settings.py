@@ -32,8 +32,7 @@ def slow_settings(factor: float, patience: float, changes: Mapping[str, Any] | N
     }
     if "join_timeout" not in changes:
         slowed["join_timeout"] = max(slowed["join_timeout"], min(patience, LONGEST))
-    if "rejoin_damping" in slowed:  # this module also runs in releases that lack it
-        slowed["rejoin_damping"] = min(slowed["rejoin_damping"], LONGEST)
+    slowed["rejoin_damping"] = min(slowed["rejoin_damping"], LONGEST)
     return rapid.Settings.lan(**slowed)
 
 

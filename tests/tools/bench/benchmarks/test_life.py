@@ -63,7 +63,11 @@ def test_two_owners_fail_the_command(out, monkeypatch):
 
 def test_the_table_has_the_other_systems_and_their_timeouts(out):
     costs = {"seconds": 2, "calm_seconds": 3, "cpu_seconds": 4, "connections": 50, "shards_stopped": 0}
-    runs = ("rapid", costs, None), ("rapid-0.11.0", costs, None), ("rapid-0.11.0", {}, "timed out after 30 s")
+    runs = (
+        ("rapid", costs, None),
+        ("kinship-raised", costs, None),
+        ("kinship-raised", {}, "timed out after 30 s"),
+    )
     record(Result("life-views", system, 9, values, "start", problem) for system, values, problem in runs)
     row = TABLES["life"](Results.read(out)).format().splitlines()[-1]
     assert row == "| 9 with views | start | 2 | 3 | 4 | 50 | 0 | 2; 4; 1 of 2 timed out |"

@@ -200,14 +200,6 @@ def test_the_tables_of_a_busy_application_keep_their_runs_apart(tmp_path, monkey
         assert row in text
 
 
-def test_a_ratio_divides_this_version_by_the_last_release(tmp_path):
-    with open_store(tmp_path, "releases") as store:
-        for system, seconds in ((plan.RELEASES[1], 8), (plan.RELEASES[0], 4), ("rapid-embedded", 1)):
-            run = store.begin(store.session(ORIGIN), Plan("crash", system, "", 100, 1))
-            store.end(run, OK, measurements={"crash_seconds": seconds})
-    assert "| removing a killed tenth of 100, s | 1 | 4 | 8 | 0.25 |" in report(tmp_path)[0]
-
-
 def add_times(out, part, system, times, joining=plan.ONE_SEED):
     with open_store(out, part) as store:
         for number, seconds in enumerate(times, 1):
