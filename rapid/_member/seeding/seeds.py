@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from rapid._base.concurrency.calling import attempt, attempt_apart
 from rapid._base.log import log
 from rapid._base.system.paths import get_directory
+from rapid._base.values import named_in
 from rapid._member.parsing import normalize_address
 from rapid._member.process.clock import clock
 from rapid._member.seeding.own_host import Listener, is_local, is_own_name
@@ -52,6 +53,7 @@ start_directory = ContextVar("rapid start directory", default="")
 """The working directory in which the member that calls a provider has started."""
 
 
+@named_in("rapid._member.runtime.seeds")
 @dataclass(frozen=True)
 class _StaticProvider:
     """A seed provider that returns a fixed list. It runs no code of the application, and so needs no task."""
@@ -107,6 +109,7 @@ class Reuse(NamedTuple):
     is_member: Callable[[Endpoint], bool]
 
 
+@named_in("rapid._member.runtime.seeds")
 @dataclass(frozen=True)
 class Directory:
     """A provider in which each member registers itself; see :func:`rapid.discovery.directory`."""
@@ -164,6 +167,7 @@ def as_seeds(values: Iterable[str | Endpoint]) -> tuple[Endpoint, ...]:
     return _parse_seeds(values) if is_hashable else tuple(map(_parse_seed, values))
 
 
+@named_in("rapid.discovery")
 def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
     """Provide a fixed list of seeds. Passing the list as ``seeds=`` is equivalent.
 

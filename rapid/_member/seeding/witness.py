@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import NoReturn
 
+from rapid._base.values import named_in
 from rapid._member.process.clock import clock
 from rapid._member.seeding.listed_names import ListedNames
 from rapid._member.seeding.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, SeedProvider
@@ -75,6 +76,7 @@ def find_risk(seeds: object) -> str | None:
     return None if (platform := find_platform(seeds)) is None else platform.risk
 
 
+@named_in("rapid._member.runtime.witness")
 @dataclass(frozen=True)
 class Witnessing:
     """A provider that lists all replicas; see :func:`rapid.discovery.witness`."""
