@@ -89,8 +89,8 @@ fuzz: $(VENV)/.installed-fuzz
 	$(BIN)/python -m tests.virtual.fuzz.guided node --seconds $(FUZZ)
 	$(BIN)/python -m tests.virtual.fuzz.guided node --drawn --seconds $(FUZZ)
 
-# the releases come from git, and their results are kept in build/availability
-## how long faulty members stay and how often healthy work stops, beside the last releases; OPTIONS=--help
+# the release comes from git, and its results are kept in build/availability
+## how long faulty members stay and how often healthy work stops, beside the last release; OPTIONS=--help
 availability: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.virtual.availability $(OPTIONS)
 
@@ -245,7 +245,7 @@ other-python: $(VENV)/.uv
 	rm -rf build/other
 
 # see docs/internals/verification.md; OPTIONS=--brief is the short form
-## the tests of earlier releases and upgrades from them, the oldest dependencies, packages beside the library
+## upgrades from the last release, the oldest dependencies, packages beside the library
 compat: $(VENV)/.installed-dev $(VENV)/.uv
 	$(BIN)/python -m tests.compat $(OPTIONS)
 

@@ -8,3 +8,4 @@ COMMITS = dict(
     re.findall(r"^\| (\d+\.\d+\.\d+) \| `([0-9a-f]{7,})` \|", (ROOT / "docs/upgrading.md").read_text(), re.M)
 )
 """The commit of each version, oldest first."""
+LAST = list(COMMITS)[-1]

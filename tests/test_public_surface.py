@@ -1,4 +1,4 @@
-"""What `import rapid` gives, and what it costs. ``tests/release/test_surface.py`` guards released names."""
+"""What `import rapid` gives, and what it costs."""
 
 from __future__ import annotations
 

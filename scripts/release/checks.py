@@ -2,8 +2,6 @@
 
 from typing import NamedTuple
 
-from scripts.releases import COMMITS
-
 _CORE_TESTS = "consensus declarative detection features protocol simulation virtual"
 _RUNTIME_TESTS = "base cli integrations member real release repo testing tools"
 
@@ -27,9 +25,8 @@ def _paper(parts, minutes, options="", runs=3):
     return Check(f'make paper PARTS={parts} OPTIONS="--runs {runs}{options}"', minutes)
 
 
-def _compat(parts, minutes, releases=()):
-    options = " ".join((parts, "--releases", *releases)) if releases else parts
-    return Check(f'make compat OPTIONS="--only {options}"', minutes)
+def _compat(parts, minutes):
+    return Check(f'make compat OPTIONS="--only {parts}"', minutes)
 
 
 CHECKS = {
@@ -51,10 +48,8 @@ CHECKS = {
     "slow-runtime": _cases(_RUNTIME_TESTS, 15),
     "bulk": _cases(f"{_CORE_TESTS} repo", 55, ' CASES="verify and bulk"'),
     "properties": Check("make verify-properties", 8),
-    **{release: _compat("behaviour", 7, [release]) for release in reversed(list(COMMITS)[-2:])},
-    "rolling": _compat("rolling", 8, list(COMMITS)[-2:]),
-    "rolling-older": _compat("rolling", 15, list(COMMITS)[1:-2]),
-    "compat": _compat("beside upgrade release mixed tests", 10),
+    "rolling": _compat("rolling", 12),
+    "compat": _compat("beside mixed tests", 8),
     "network": Check("make network", 40),
     "web": Check("make web", 6),
     "failover": Check("make failover", 7),

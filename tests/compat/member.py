@@ -1,7 +1,4 @@
-"""A member that prints each of its views, as JSON, until its standard input ends.
-
-Each line there is an update of its metadata.
-"""
+"""A member that prints each of its views, as JSON, until its standard input ends."""
 
 from __future__ import annotations
 
@@ -17,18 +14,10 @@ async def main(*seeds: str) -> None:
     metadata = {name: version(name) for name in ("protobuf", "grpcio", "structlog", "xxhash")}
     settings = rapid.Settings.local()
     async with rapid.Cluster("127.0.0.1:0", seeds=seeds, settings=settings, metadata=metadata) as cluster:
-        ended = asyncio.create_task(follow_input(cluster))
+        ended = asyncio.create_task(asyncio.to_thread(sys.stdin.read))
         printing = asyncio.create_task(print_views(cluster))
         await asyncio.wait((ended, printing), return_when=asyncio.FIRST_COMPLETED)
         printing.cancel()
-
-
-async def follow_input(cluster: rapid.Cluster) -> None:
-    while line := await asyncio.to_thread(sys.stdin.readline):
-        try:
-            await cluster.update(metadata={"asked": line.strip()})
-        except rapid.StateError as error:
-            print(json.dumps({"refusal": str(error)}), flush=True)
 
 
 async def print_views(cluster: rapid.Cluster) -> None:

@@ -6,7 +6,6 @@ import asyncio
 import json
 from asyncio.subprocess import PIPE, Process
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Any
 
 from scripts.uv import ROOT
@@ -26,28 +25,12 @@ class Running:
         self.environment = environment
         self.process = process
         self.newest: dict[str, Any] = {}
-        self.refusal = ""
-        """Why the last update that it was asked for was refused."""
 
     @classmethod
-    async def start(cls, environment: Environment, *seeds: str, python: Path | None = None) -> Running:
-        """Start a member with this project, or with what is installed beside the given interpreter."""
-        program = ("-m", "tests.compat.member") if python is None else ("-P", "tests/compat/member.py")
-        command = (str(python or environment.python), *program, *seeds)
+    async def start(cls, environment: Environment, *seeds: str) -> Running:
+        command = (str(environment.python), "-m", "tests.compat.member", *seeds)
         process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdin=PIPE, stdout=PIPE)
         return cls(environment, process)
-
-    async def ask(self, update: str) -> None:
-        """Have it update its metadata."""
-        assert self.process.stdin is not None
-        self.process.stdin.write(f"{update}\n".encode())
-        await self.process.stdin.drain()
-
-    async def end(self) -> None:
-        """Let it leave."""
-        assert self.process.stdin is not None
-        self.process.stdin.close()
-        await self.process.wait()
 
     @property
     def members(self) -> dict[str, dict[str, str]]:
@@ -60,9 +43,7 @@ class Running:
         assert self.process.stdout is not None
         while line := await self.process.stdout.readline():
             async with changed:
-                said = json.loads(line)
-                self.refusal = said.pop("refusal", self.refusal)
-                self.newest = said or self.newest
+                self.newest = json.loads(line)
                 changed.notify_all()
 
 

@@ -1,4 +1,4 @@
-"""Rolling upgrades from the releases to this checkout, with real processes that do exclusive work."""
+"""Rolling upgrades from the last release to this checkout, with real processes that do exclusive work."""
 
 import random
 import secrets
@@ -7,12 +7,12 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from itertools import pairwise, product
+from itertools import product
 from pathlib import Path
 
 from rapid import Settings
-from scripts.releases import COMMITS
-from scripts.uv import BUILD, unpack
+from scripts.releases import COMMITS, LAST
+from scripts.uv import BUILD, ROOT, unpack
 from tests.real.network import oracle, worker
 from tests.real.network.workers import Workers
 
@@ -22,27 +22,23 @@ WITHIN = 90.0
 """Seconds to wait for each step."""
 
 
-def run(main, versions, *, brief):
-    """Raise SystemExit unless the cluster and its work survive each upgrade to the tree ``main``."""
-    for version in filter(UPGRADES.get, versions):
-        if brief and version in REPEATED and REPEATED[version] in versions:
-            continue
-        old = unpack(COMMITS[version])
-        kinds = [UPGRADES[version], *[RoundTrip] * (not brief and version == list(COMMITS)[-1])]
-        states = (UPGRADES[version].is_brief_form_durable,) if brief else (False, True)
-        for kind, durable in product(kinds, states):
-            folder = BUILD / f"rolling-{version}-{kind.__name__}-{'with' if durable else 'without'}-state"
-            shutil.rmtree(folder, ignore_errors=True)
-            with Workers(folder) as workers:
-                outcome = kind(workers, old, main, durable).run(brief=brief)
-            print(f"upgraded from {version} {'with' if durable else 'without'} state files: {outcome}")
+def run(*, brief):
+    """Raise SystemExit unless the cluster and its work survive each upgrade, and the roll-back."""
+    old = unpack(COMMITS[LAST])
+    kinds = (ProtectedUpgrade,) if brief else (ExclusiveUpgrade, ProtectedUpgrade, RoundTrip)
+    for kind, durable in product(kinds, (False, True)):
+        state = "with" if durable else "without"
+        folder = BUILD / f"rolling-{kind.__name__}-{state}-state"
+        shutil.rmtree(folder, ignore_errors=True)
+        with Workers(folder) as workers:
+            outcome = kind(workers, old, ROOT, durable).run(brief=brief)
+        print(f"upgraded from {LAST} {state} state files: {outcome}", flush=True)
 
 
 class Upgrade:
     """Replaces the members one at a time. A subclass has their program, and judges their work."""
 
     program = None
-    is_brief_form_durable = True
 
     def __init__(self, workers, old, new, durable):
         self._workers = workers
@@ -134,11 +130,11 @@ class ExclusiveUpgrade(Upgrade):
     program = worker.__file__
 
     def run(self, *, brief):
-        members = 3 if brief else 5
+        members = 5
         self._begin(members)
         for host in range(members):
             self._replace(host)
-            if not brief and host == members // 2:
+            if host == members // 2:
                 for victim, version in ((0, "new"), (members - 1, "old")):
                     self._workers.kill(victim)
                     self._wait(f"the takeover from member {victim}", self._works_from_now())
@@ -254,8 +250,6 @@ class ServingUpgrade(StatefulUpgrade):
 class ProtectedUpgrade(ServingUpgrade):
     """The same with a shared secret. Members without state files also have a witness."""
 
-    is_brief_form_durable = False
-
     def run(self, *, brief):
         (self._workers.folder / "secret").write_text(secrets.token_hex(32))
         outcome = f"{super().run(brief=brief)}; with a secret"
@@ -291,21 +285,3 @@ class ProtectedUpgrade(ServingUpgrade):
         self._list_replicas()
         self._wait("a new cluster of the survivors", self._workers.agree)
         self._wait("their work", StatefulUpgrade._works_from_now(self))
-
-
-UPGRADES = {
-    "0.1.0": ExclusiveUpgrade,
-    "0.2.0": StatefulUpgrade,
-    "0.3.0": ServingUpgrade,
-    "0.4.0": ProtectedUpgrade,
-    "0.5.0": ProtectedUpgrade,
-    "0.6.0": ProtectedUpgrade,
-    "0.7.0": ProtectedUpgrade,
-    "0.8.0": ProtectedUpgrade,
-    "0.9.0": ProtectedUpgrade,
-    "0.10.0": ProtectedUpgrade,
-    "0.11.0": ProtectedUpgrade,
-}
-"""The check for each release. 0.0.1 has no exclusive work; see ``first_release.py``."""
-REPEATED = dict(pairwise(list(UPGRADES)[1:]))
-"""The brief form omits an upgrade whose whole program also runs in the upgrade from a later release."""

@@ -1,4 +1,4 @@
-"""Values that a release pickled load, and values convert to JSON as they did in 0.1.0."""
+"""Values that a release pickled load, the last release loads today's, and values convert to JSON."""
 
 import base64
 import copy
@@ -6,34 +6,39 @@ import dataclasses
 import json
 import pickle
 import shutil
-from pathlib import Path
+from decimal import Decimal
 
 import pytest
 from fastapi.encoders import jsonable_encoder
 
 import rapid
+from scripts.releases import LAST
+from tests.repo.docs.programs import defined_by
 from tests.support.processes import run_python
 
+from . import write_pickles
 from .records import RECORDED, find_records
 from .write_pickles import collect_live_values, describe
 
 PICKLES = {release: json.loads(file.read_text()) for release, file in find_records("pickles.json").items()}
 RENAMED_STATES = {"member": "healthy", "quorum lost": "quorum_lost"}
-
-
-def load(release, name):
-    return pickle.loads(base64.b64decode(PICKLES[release][name]["pickle"]))
+migrate = defined_by("upgrading.md", "def migrate")["migrate"]
 
 
 def list_since(first):
     return list(PICKLES)[list(PICKLES).index(first) :]
 
 
+def load(release, name):
+    """Load a value as the manual says."""
+    data = base64.b64decode(PICKLES[release][name]["pickle"])
+    return pickle.loads(data if release in list_since("0.8.0") else migrate(data))
+
+
 def test_each_release_has_pickles():
     assert set(PICKLES) == {folder.name for folder in RECORDED.iterdir()}
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("release", PICKLES)
 def test_a_pickle_of_a_release_loads_whole(release):
     for name, entry in PICKLES[release].items():
@@ -45,6 +50,31 @@ def test_a_pickle_of_a_release_loads_whole(release):
         assert describe(pickle.loads(pickle.dumps(value))) == describe(value), name
 
 
+def test_the_migration_leaves_the_classes_of_other_packages_alone():
+    assert pickle.loads(migrate(pickle.dumps(Decimal(7)))) == Decimal(7)
+    with pytest.raises(ModuleNotFoundError, match="rapidly"):
+        migrate(b"crapidly.views\nView\n.")
+
+
+def test_the_last_release_loads_the_pickles_of_today_whole(last_release):
+    program = """
+import base64, json, pickle, runpy, sys
+describe = runpy.run_path(sys.argv[1])["describe"]
+loaded = {name: pickle.loads(base64.b64decode(data)) for name, data in json.load(sys.stdin).items()}
+print(json.dumps([sys.modules["rapid"].__version__, {name: describe(loaded[name]) for name in loaded}]))
+"""
+    today = {name: entry["pickle"] for name, entry in write_pickles.record().items() if name in PICKLES[LAST]}
+    done = run_python("-c", program, write_pickles.__file__, input=json.dumps(today), cwd=last_release)
+    version, described = json.loads(done.stdout)
+    assert (version, set(described)) == (LAST, set(PICKLES[LAST]))
+    for name, expected in described.items():
+        assert describe(pickle.loads(base64.b64decode(today[name])), expected) == expected, name
+
+
+def test_a_pickled_seed_directory_in_the_home_is_that_directory():
+    assert load("0.12.0", "home Directory") == rapid.discovery.directory("/home/shop/seeds")
+
+
 @pytest.mark.parametrize("release", list_since("0.6.0"))
 def test_pickled_settings_equal_those_that_the_same_call_makes_today(release):
     assert load(release, "Settings") == rapid.Settings.local(join_timeout=77.0, queue_limit=12345678)
@@ -52,7 +82,7 @@ def test_pickled_settings_equal_those_that_the_same_call_makes_today(release):
 
 def test_a_pickle_loads_in_a_process_that_has_not_imported_the_library():
     program = "import base64, pickle, sys; print(pickle.loads(base64.b64decode(sys.argv[1])).version)"
-    done = run_python("-W", "error", "-c", program, PICKLES["0.1.0"]["FencingToken"]["pickle"])
+    done = run_python("-W", "error", "-c", program, PICKLES["0.8.0"]["FencingToken"]["pickle"])
     assert done.stdout == "7\n"
 
 
@@ -103,23 +133,3 @@ async def test_values_convert_to_json_while_blocks_run_and_values_are_stored():
         assert json.loads(json.dumps(dataclasses.asdict(value), default=str))
     for name in ("View", "ViewChange", "ViewGap", "MemberStatus"):
         assert json.dumps(jsonable_encoder(values[name], custom_encoder={bytes: bytes.hex}))
-
-
-def test_each_module_that_has_moved_is_found_at_its_former_path():
-    program = (
-        "import importlib, rapid\n"
-        "for former, present in rapid._deprecated.moved.MODULES.items():\n"
-        "    old, new = vars(importlib.import_module(former)), vars(importlib.import_module(present))\n"
-        "    assert all(old[name] is new[name] for name in new if name[0] != '_' and name in old), former\n"
-        "from rapid.studies.costs import Meter\n"
-        "from rapid.work.schedule import schedule\n"
-        "assert schedule is rapid.schedule"
-    )
-    run_python("-W", "error", "-c", program)
-
-
-def test_a_module_that_has_moved_still_runs_as_a_program():
-    # without its argument, the guard fails in its own main function
-    done = run_python("-m", "rapid.command.guard", check=False)
-    assert str(Path("agent", "command", "guard.py")) in done.stderr
-    assert "IndexError" in done.stderr

@@ -23,9 +23,9 @@ from rapid._member.ticks.record import Progress
 from rapid._tools.bench.store import Store
 from rapid.declarative import Placed, Placement, placed_shards
 from rapid.declarative.errors import Superseded
+from tests.support.waiting import until
 
 from .records import RECORDED, find_records
-from .surface.running import wait_until
 from .write_stored import MACHINE, PERIOD, POLICY, describe_state
 
 STORED = {release: json.loads(file.read_text()) for release, file in find_records("stored.json").items()}
@@ -105,7 +105,7 @@ async def test_a_voter_resumes_the_schedule_and_the_plan_in_its_state_file(relea
         tick = await ticks.get()
         # each tick since the stored one is accounted for
         missed = (tick - datetime.fromisoformat(stored["work"]["tick"])).total_seconds() / PERIOD - 1
-        await asyncio.to_thread(wait_until, lambda: cluster.stats["ticks_missed"] >= missed)
+        await until(lambda: cluster.stats["ticks_missed"] >= missed)
         assert cluster.stats["ticks_missed"] - missed < 60
 
 

@@ -1,22 +1,26 @@
-"""Have a release pickle one of each public value, into the JSON file that the argument names.
+"""Pickle one of each public value, into the JSON file that the argument names.
 
-    cd RELEASE && rapid certs . --host localhost
-    PYTHONPATH=. python -P CHECKOUT/tests/release/write_pickles.py OUTPUT.json
+    python -m tests.release.write_pickles OUTPUT.json
 
-Each pickle is stored with the attributes that the release itself read from the value.
+Each pickle is stored with the attributes that this release read from the value.
 """
 
 import asyncio
 import base64
 import dataclasses
+import hashlib
 import json
 import os
 import pickle
 import sys
-from contextlib import AsyncExitStack
+import tempfile
+from contextlib import AsyncExitStack, chdir
 from pathlib import Path
+from unittest import mock
 
 import rapid
+from rapid import cli, declarative, discovery, simulation
+from rapid.testing import Fault
 
 KEYS = [f"key-{number}" for number in range(8)]
 
@@ -31,8 +35,10 @@ def describe(value, like=None):
         }
     if isinstance(value, rapid.HashRing):
         return [str(value.owner(key).endpoint) for key in KEYS]
-    if type(value).__name__ == "SelfCheck":
+    if isinstance(value, rapid.SelfCheck):
         return {name: describe(getattr(value, name)) for name in like_of(like, vars(value))}
+    if type(value).__name__ == "Material":
+        return hashlib.sha256(value.ca + value.certificate + value.key).hexdigest()
     if dataclasses.is_dataclass(value):
         names = like_of(like, [field.name for field in dataclasses.fields(value)])
         return {name: describe(getattr(value, name), like and like[name]) for name in names}
@@ -42,7 +48,7 @@ def describe(value, like=None):
         # a named tuple may have gained fields at its end
         value = value[: len(like)] if like and hasattr(value, "_fields") else value
         return [describe(one, like and like[at]) for at, one in enumerate(value)]
-    return "object" if type(value).__name__ == "Placed" else str(value)
+    return "object" if isinstance(value, declarative.Placed) else str(value)
 
 
 def like_of(like, names):
@@ -50,7 +56,7 @@ def like_of(like, names):
 
 
 async def collect_live_values():
-    """Return the values of a running cluster, with a block entered and a value stored where it can."""
+    """Return the values of a running cluster, with shards, a schedule and a lock."""
     async with AsyncExitStack() as stack:
         options = {"settings": rapid.Settings.local(), "metadata": {"zone": "größer"}}
         first = await stack.enter_async_context(rapid.Cluster("127.0.0.1:0", **options))
@@ -58,22 +64,19 @@ async def collect_live_values():
         await stack.enter_async_context(rapid.Cluster("127.0.0.1:0", seeds=[first.endpoint], **options))
         await first.wait_for(size=2)
         await stack.enter_async_context(rapid.shards(first, KEYS, lambda *_: asyncio.Event().wait()))
-        found = {}
-        if hasattr(rapid, "schedule"):
-            ticked = asyncio.Event()
+        found, ticked = {}, asyncio.Event()
 
-            async def tick(*_):
-                ticked.set()
+        async def tick(*_):
+            ticked.set()
 
-            await stack.enter_async_context(rapid.schedule(first, tick, every=1, name="report"))
-            await ticked.wait()
-            found["WorkStatus"] = first.work[0]
-        if hasattr(rapid, "locks"):
-            locks = await stack.enter_async_context(rapid.locks(first, "accounts"))
-            held = await stack.enter_async_context(locks.hold("größer", limit=2))
-            (found["ScheduleStatus"],) = await first.schedules()
-            (found["LockStatus"],) = (await first.survey_locks())[first.endpoint]
-            found["LockToken"] = held.token
+        await stack.enter_async_context(rapid.schedule(first, tick, every=1, name="report"))
+        await ticked.wait()
+        found["WorkStatus"] = first.work[0]
+        locks = await stack.enter_async_context(rapid.locks(first, "accounts"))
+        held = await stack.enter_async_context(locks.hold("größer", limit=2))
+        (found["ScheduleStatus"],) = await first.schedules()
+        (found["LockStatus"],) = (await first.survey_locks())[first.endpoint]
+        found["LockToken"] = held.token
         view = first.view
         return found | {
             "View": view,
@@ -94,8 +97,6 @@ async def collect_sick_values():
 
 
 def collect_values():
-    import rapid.discovery
-
     cluster_id, endpoint, node_id = "ab" * 16, rapid.Endpoint("10.0.0.1", 7400), rapid.NodeId(b"n" * 16)
     arguments = {
         "FencingToken": (cluster_id, 7),
@@ -112,10 +113,10 @@ def collect_values():
         "SettingsError": ("k", "too small"),
         "TLSError": ("ca", "no such file"),
         "MissingExtraError": ("rapid.agent", "agent", "aiohttp"),
-        **dict.fromkeys(("OtherCluster", "OtherClusterFound"), (endpoint, cluster_id, 3, False)),
-        **dict.fromkeys(("Windowed", "WindowedDetector"), (12, 5)),
-        **dict.fromkeys(("Consecutive", "ConsecutiveDetector"), (5,)),
-        **dict.fromkeys(("PhiAccrual", "PhiAccrualDetector"), (9.0,)),
+        "OtherClusterFound": (endpoint, cluster_id, 3, False),
+        "WindowedDetector": (12, 5),
+        "ConsecutiveDetector": (5,),
+        "PhiAccrualDetector": (9.0,),
     }
     found = {}
     for name in rapid.__all__:
@@ -127,41 +128,43 @@ def collect_values():
         elif isinstance(value, type) and issubclass(value, Exception):
             found[name] = value("a reason")
     found["Settings"] = dataclasses.replace(rapid.Settings.local(), join_timeout=77.0, queue_limit=12345678)
-    found["rapid.discovery.static"] = rapid.discovery.static
-    found["TLS"] = rapid.TLS(ca="ca.pem", certificate="member-localhost.pem", key="member-localhost.key")
-    if not hasattr(rapid, "shards"):
-        # a member of 0.0.1 cannot be pickled, and so no view can
-        from rapid.standing import Standing, State
-
-        return (
-            found | {"Standing": Standing(State.JOINING, None)} | {f"State.{one.name}": one for one in State}
-        )
-    from rapid import declarative, simulation
-
+    with tempfile.TemporaryDirectory() as scratch, chdir(scratch):
+        cli.main(["certs", ".", "--host", "localhost"])
+        found["TLS"] = rapid.TLS(ca="ca.pem", certificate="member-localhost.pem", key="member-localhost.key")
+    found["secret TLS"] = rapid.TLS.from_secret("a1b2c3d4e5f60718293a4b5c6d7e8f90" * 2)
     found["Processors"] = simulation.Processors(received=0.001)
     move = declarative.Move("shards", ("s1",), "controllable__member", None, "10.0.0.1:7400", "capacity")
     found["Plan"] = declarative.Plan((move,), (declarative.Objective("fewest_moves", 3, 3),))
     found["Infeasible"] = declarative.Infeasible(("capacity",), True)
     found["PolicyError"] = declarative.PolicyError("unknown column", 2, 5, "capacity")
     found["Placed"] = declarative.Placed("placement.sqlite", "shards")
-    if hasattr(rapid.discovery, "directory"):
-        found["rapid.discovery.directory"] = rapid.discovery.directory
-    if hasattr(rapid.discovery, "witness"):
-        from rapid.testing import Fault
-
-        found["Fault"] = Fault("cut", ["m1"], to="m2", at=1.5, seconds=3)
-        found["Directory"] = rapid.discovery.directory("/run/shop")
-    if hasattr(rapid, "SelfCheck"):
-        found["SelfCheck"] = rapid.SelfCheck(os.getpid, interval=3, timeout=1, failures=4, passes=5)
-        found |= asyncio.run(collect_sick_values())
+    found["Fault"] = Fault("cut", ["m1"], to="m2", at=1.5, seconds=3)
+    found["SelfCheck"] = rapid.SelfCheck(os.getpid, interval=3, timeout=1, failures=4, passes=5)
+    found |= collect_providers() | asyncio.run(collect_sick_values())
     return found | asyncio.run(collect_live_values())
 
 
-if __name__ == "__main__":
-    print("pickling with", Path(rapid.__file__).parent)
-    recorded = {
+def collect_providers():
+    """Return the seed providers that can be pickled."""
+    with mock.patch.dict(os.environ, HOME="/home/shop", USERPROFILE="/home/shop"):
+        home = discovery.directory("~/seeds")
+    return {
+        "rapid.discovery.static": discovery.static,
+        "rapid.discovery.directory": discovery.directory,
+        "Directory": discovery.directory("/run/shop"),
+        "home Directory": home,
+        "static seeds": discovery.static(["10.0.0.1:7400"]),
+        "witness": discovery.witness(discovery.dns("shop.internal", 7400), wait=45),
+    }
+
+
+def record():
+    return {
         name: {"pickle": base64.b64encode(pickle.dumps(value)).decode(), "value": describe(value)}
         for name, value in collect_values().items()
     }
-    lines = [f"{json.dumps(name)}: {json.dumps(entry)}" for name, entry in recorded.items()]
+
+
+if __name__ == "__main__":
+    lines = [f"{json.dumps(name)}: {json.dumps(entry)}" for name, entry in record().items()]
     Path(sys.argv[1]).write_text("{\n" + ",\n".join(lines) + "\n}\n")

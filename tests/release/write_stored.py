@@ -1,8 +1,8 @@
-"""Have a release write each format that it stores, into the folder that the argument names.
+"""Write each format that this release stores, into the folder that the argument names.
 
-    cd RELEASE && PYTHONPATH=$PWD python -P CHECKOUT/tests/release/write_stored.py FOLDER
+    python -m tests.release.write_stored FOLDER
 
-``stored.json`` gets the contents as that release reads them.
+``stored.json`` gets the contents as this release reads them.
 """
 
 import asyncio
@@ -20,6 +20,11 @@ from unittest import mock
 
 import rapid
 import rapid.discovery
+from rapid._features.scheduling.block import read_clock
+from rapid._member.runtime.state_file import StateFile
+from rapid._member.ticks.rules import SECOND
+from rapid.declarative import Placed, Placement, placed_shards
+from rapid.integrations.asgi.identity import claim
 
 SCHEMA = """
 CREATE TABLE members (member TEXT PRIMARY KEY, capacity INTEGER);
@@ -94,9 +99,6 @@ def _abbreviate(text):
 
 async def write_cluster(folder):
     """Run three durable voters and a worker. Place shards for two views, and keep one voter's file."""
-    from rapid.declarative import Placed, Placement
-    from rapid.runtime.state_file import StateFile
-
     states = []
     save = StateFile.save
 
@@ -152,11 +154,6 @@ async def write_cluster(folder):
 
 async def write_work(folder):
     """Keep the state file of a sole voter that has run a schedule and published a plan."""
-    from rapid.declarative import placed_shards
-    from rapid.runtime.state_file import StateFile
-    from rapid.scheduling.block import read_clock
-    from rapid.ticks.rules import SECOND
-
     ticks = asyncio.Queue()
 
     async def report(tick, token):
@@ -168,7 +165,7 @@ async def write_work(folder):
 
     with (
         tempfile.TemporaryDirectory() as scratch,
-        mock.patch("rapid.scheduling.block.read_clock", read_earlier_clock),
+        mock.patch("rapid._features.scheduling.block.read_clock", read_earlier_clock),
     ):
         with closing(sqlite3.connect(f"{scratch}/shards.sqlite")) as db:
             db.executescript(SCHEMA)
@@ -191,8 +188,6 @@ async def write_work(folder):
 
 async def write_seat(folder):
     """Keep the state file of a voter beside a stopped one, with more offers than its metadata could hold."""
-    from rapid.runtime.state_file import StateFile
-
     names = [os.urandom(100).hex() for _ in range(150)]  # offers are compressed
     with tempfile.TemporaryDirectory() as scratch:
         async with AsyncExitStack() as stack:
@@ -221,10 +216,9 @@ async def write_seat(folder):
 
 async def write_directory(folder):
     """Keep the files with which two voters, a worker and a member of another cluster have registered."""
-    find_machine = "_machine" if rapid.__version__.startswith("0.3.") else "find_machine"
     with (
         tempfile.TemporaryDirectory() as scratch,
-        mock.patch(f"rapid.runtime.directory.{find_machine}", return_value=MACHINE),
+        mock.patch("rapid._member.seeding.directory.find_machine", return_value=MACHINE),
     ):
         async with AsyncExitStack() as stack:
             members = []
@@ -239,8 +233,6 @@ async def write_directory(folder):
 
 async def write_evidence(folder):
     """Keep a directory with an application's claim, and the mark of a member whose work may outlive it."""
-    from rapid.integrations.asgi.identity import claim
-
     has_read = asyncio.Event()
 
     async def work(token):
@@ -250,7 +242,7 @@ async def write_evidence(folder):
 
     with (
         tempfile.TemporaryDirectory() as scratch,
-        mock.patch("rapid.runtime.directory.find_machine", return_value=MACHINE),
+        mock.patch("rapid._member.seeding.directory.find_machine", return_value=MACHINE),
     ):
         cluster = rapid.Cluster(
             "127.0.0.1:0", seeds=rapid.discovery.directory(scratch), cluster_name="orders"
@@ -265,38 +257,28 @@ async def write_evidence(folder):
 def write_results(folder):
     """Run the smallest benchmark, and keep its file and the text of its report."""
     file, root = folder / "results.sqlite", Path(rapid.__file__).parents[1]
-    harness = next(filter(Path.is_dir, (root / "rapid/_tools/bench", root / "rapid/bench")))
     bench = [sys.executable, "-m", "rapid", "bench"]
-    sessions = ["run bootstrap crash --nodes 4 --runs 1 --peers rapid --settle 0.2 --window 1"]
-    if (harness / "layout.py").exists():
-        layout = "--members-per-process 2 --slow 2 --kill 2"
-        sessions.append(f"run crash --nodes 7 --runs 1 --peers rapid-embedded --settle 1 --window 1 {layout}")
-    if (harness / "sweep.py").exists():
-        sweep = "--vary gossip_interval=20ms,80ms --limit 90"
-        sessions.append(f"run bootstrap --nodes 3 --runs 1 --peers rapid-embedded --settle 0.2 {sweep}")
-    if "seed_offset" in (harness / "store.py").read_text():
-        sessions.append("run bootstrap --nodes 4 --runs 1 --peers rapid --settle 0.2")  # gets the next seed
+    layout, sweep = "--members-per-process 2 --slow 2 --kill 2", "--vary gossip_interval=20ms,80ms --limit 90"
+    sessions = [
+        "run bootstrap crash --nodes 4 --runs 1 --peers rapid --settle 0.2 --window 1",
+        f"run crash --nodes 7 --runs 1 --peers rapid-embedded --settle 1 --window 1 {layout}",
+        f"run bootstrap --nodes 3 --runs 1 --peers rapid-embedded --settle 0.2 {sweep}",
+        "run bootstrap --nodes 4 --runs 1 --peers rapid --settle 0.2",  # gets the next seed
+    ]
     for number, options in enumerate(sessions, 1):
         subprocess.run([*bench, *options.split(), "--db", file], cwd=root, check=True)
         with closing(sqlite3.connect(file)) as db, db:
             db.execute("UPDATE sessions SET command = ? WHERE id = ?", (f"rapid bench {options}", number))
-    if (root / "benchmarks" / "output.py").exists():
-        variables = os.environ | {"RAPID_BENCH_DB": str(file)}
-        subprocess.run([sys.executable, "-c", SCRIPT], cwd=root, env=variables, check=True)
+    variables = os.environ | {"RAPID_BENCH_DB": str(file)}
+    subprocess.run([sys.executable, "-c", SCRIPT], cwd=root, env=variables, check=True)
     with closing(sqlite3.connect(file)) as db:
         db.execute("VACUUM")
 
 
 if __name__ == "__main__":
-    target = Path(sys.argv[1]).absolute()
-    print("writing with", Path(rapid.__file__).parent)
-    if hasattr(rapid, "shards"):
-        contents = asyncio.run(write_cluster(target))
-        if hasattr(rapid, "schedule"):
-            contents |= asyncio.run(write_work(target))
-        if hasattr(rapid, "locks"):
-            contents |= asyncio.run(write_seat(target)) | asyncio.run(write_directory(target))
-        if hasattr(rapid.discovery, "witness"):
-            contents |= asyncio.run(write_evidence(target))
-        (target / "stored.json").write_text(json.dumps(contents, indent=1) + "\n")
+    target, contents = Path(sys.argv[1]).absolute(), {}
+    target.mkdir(exist_ok=True)
+    for write in (write_cluster, write_work, write_seat, write_directory, write_evidence):
+        contents |= asyncio.run(write(target))
+    (target / "stored.json").write_text(json.dumps(contents, indent=1) + "\n")
     write_results(target)

@@ -47,7 +47,7 @@ def test_the_parts_together_run_each_test_once():
             "tests/consensus/test_reduction.py",
             "tests/simulation/test_scenarios.py",
             "tests/repo/release/test_lock.py",
-            "tests/compat/test_ledger.py",
+            "tests/compat/test_compat.py",
         )
         done = run_python("-m", "pytest", "--collect-only", "--quiet", *options, *paths, cwd=ROOT)
         return [line for line in done.stdout.splitlines() if "::" in line]

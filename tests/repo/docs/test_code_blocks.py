@@ -5,9 +5,9 @@ from __future__ import annotations
 import inspect
 import sqlite3
 import sys
-from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -25,48 +25,40 @@ def test_the_check_finds_the_pages_with_code() -> None:
     assert {"README.md", "docs/tutorial.md", "docs/operations/discovery.md"} <= names
 
 
-@pytest.fixture
-def databases(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Closes the databases that the programs of a page leave open, as the end of a process would."""
-    with ExitStack() as stack:
-        connect = sqlite3.connect
-        monkeypatch.setattr(
-            sqlite3,
-            "connect",
-            lambda *args, **options: stack.enter_context(closing(connect(*args, **options))),
-        )
-        yield
-
-
-@pytest.mark.usefixtures("databases")
 @pytest.mark.parametrize("page", WITH_CODE, ids=lambda page: str(page.relative_to(ROOT)))
-async def test_the_code_blocks_of_a_page_run(
-    page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    if page.name == "placement.md":
+async def test_the_code_blocks_of_a_page_run(page: Path, tmp_path: Path) -> None:
+    await run_page(page.relative_to(ROOT).as_posix(), python(page), contexts, tmp_path)
+
+
+async def run_page(page: str, programs: list[Block], contexts: Any, folder: Path) -> None:
+    """Run the blocks of a page in this folder, each in the context that it names."""
+    if page.endswith("/placement.md"):
         require("ortools")
-    bench = PageRunner(page, tmp_path)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sys, "path", [*sys.path, str(ENGINES)])
-    # a dataclass looks its module up
-    monkeypatch.setitem(sys.modules, bench.module.__name__, bench.module)
-    for block in python(page):
-        try:
-            await _run(bench, block)
-        except Exception as error:
-            error.add_note(
-                f"the block at {block.where}; tests/repo/docs/blocks.py says how it gets a context"
-            )
-            raise
+    bench, connect = PageRunner(Path(page), folder), sqlite3.connect
+    with pytest.MonkeyPatch.context() as patch, ExitStack() as databases:
+        # the programs leave their databases to the end of the process
+        patch.setattr(
+            sqlite3, "connect", lambda *args, **more: databases.enter_context(closing(connect(*args, **more)))
+        )
+        patch.chdir(folder)
+        patch.setattr(sys, "path", [*sys.path, str(ENGINES)])
+        # a dataclass looks its module up
+        patch.setitem(sys.modules, bench.module.__name__, bench.module)
+        for block in programs:
+            try:
+                await _run(bench, page, block, contexts)
+            except Exception as error:
+                error.add_note(f"the block at {block.where}; tests/repo/docs/blocks.py explains contexts")
+                raise
 
 
-async def _run(bench: PageRunner, block: Block) -> None:
+async def _run(bench: PageRunner, page: str, block: Block, contexts: Any) -> None:
     async with bench.stack:
         if (name := block.said.get("context")) is not None:
             make = getattr(contexts, name, None)
             assert inspect.iscoroutinefunction(make), f"tests/repo/docs/contexts.py has no {name}"
             await make(bench)
-        elif (default := contexts.OF_PAGES.get(str(block.page.relative_to(ROOT)))) is not None:
+        elif (default := contexts.OF_PAGES.get(page)) is not None:
             await default(bench)
         await bench.run(block)
     if "__main__" in block.code:

@@ -9,7 +9,6 @@ import pytest
 
 from scripts.release import long_checks
 from scripts.release.checks import CHECKS, FIGURES, Check
-from scripts.releases import COMMITS
 from tests.repo.docs.test_commands import check
 from tests.support.processes import ROOT, run_command
 
@@ -107,7 +106,7 @@ def test_a_measurement_replaces_its_section_of_the_manual(call, tmp_path):
 
 def test_the_manual_describes_each_check():
     page = (ROOT / "docs/internals/verification.md").read_text()
-    assert [name for name in CHECKS if name not in COMMITS and f"`{name}`" not in page] == []
+    assert [name for name in CHECKS if f"`{name}`" not in page] == []
 
 
 @pytest.mark.parametrize("name", CHECKS | FIGURES)

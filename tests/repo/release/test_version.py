@@ -14,6 +14,8 @@ from packaging.version import Version
 import rapid
 from rapid.cli import main
 from scripts.release import tag
+from scripts.releases import COMMITS
+from tests.release.records import find_records
 from tests.support.processes import run_command
 
 ROOT = Path(__file__).parents[3]
@@ -111,3 +113,9 @@ def test_a_release_and_the_next_version_are_written_everywhere(tree: Path) -> No
     assert tag.problems("v1.3.0", tree) == []
     tag.write("1.4.0.dev0", tree)
     assert (list(tag.headings(tree)), tag.cited(tree)) == (["Unreleased", "1.3.0", "1.2.0"], "1.3.0")
+
+
+def test_each_release_has_a_commit_a_section_of_the_changelog_and_stored_files() -> None:
+    # a release cannot name its own commit: the next version records it
+    assert list(COMMITS) == [version for version in list(tag.headings())[:0:-1] if version != tag.version()]
+    assert set(COMMITS) <= set(find_records("stored.json"))

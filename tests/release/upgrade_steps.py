@@ -1,0 +1,54 @@
+"""The changelog's upgrade steps since the last release, in a form that can be applied to a program."""
+
+import re
+from itertools import groupby
+
+from scripts.releases import LAST
+from scripts.uv import ROOT
+
+
+def read_actions(changelog=None):
+    """Return the text of the "Required actions" above the last release."""
+    newer = (changelog or (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")).partition(f"\n## [{LAST}]")[0]
+    return "".join(re.findall(r"^### Required actions\n(.*?)(?=^##+ |\Z)", newer, re.MULTILINE | re.DOTALL))
+
+
+def find_edits(actions):
+    """Yield the old and the new text of each run of ``-`` and ``+`` lines in the ``diff`` blocks."""
+    for indent, block in re.findall(r"^( *)```diff\n(.*?)^\1```", actions, re.MULTILINE | re.DOTALL):
+        lines = [line.removeprefix(indent) for line in block.splitlines()]
+        runs = [
+            (sign, "\n".join(line[1:] for line in run)) for sign, run in groupby(lines, lambda line: line[:1])
+        ]
+        for (sign, old), (next_sign, new) in zip(runs, [*runs[1:], ("", "")], strict=True):
+            if sign == "-":
+                yield old, new if next_sign == "+" else ""
+
+
+def upgrade(code, actions):
+    """Edit a program or a command as the steps say."""
+    for old, new in find_edits(actions):
+        code = code.replace(old, new)
+    return code
+
+
+def find_names(page):
+    """Return each definition, argument, flag, metric and event of a reference page, with its heading."""
+    found = set()
+    for heading, text in re.findall(r"^##+ (.+)\n((?:(?!##+ ).*\n)*)", page, re.MULTILINE):
+        signatures = "".join(re.findall(r"^```py\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
+        names = re.findall(r"(\w+)(?=: |=|\()", signatures) + re.findall(r"^`.*?([\w-]+)`$", heading)
+        for cell in re.findall(r"^\| `(.+?)` \|", text, re.MULTILINE):
+            names += re.findall(r"--[\w-]+", cell) or [cell]
+        found |= {(heading, name) for name in names}
+    return found
+
+
+def find_unannounced(old, new, actions):
+    """Return the names that a reference page has lost, and that no step names as code."""
+    code = [span for _, span in re.findall(r"(`+)(.+?)\1", actions, re.DOTALL)]
+    return sorted(
+        (heading, name)
+        for heading, name in find_names(old) - find_names(new)
+        if not any(re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", span) for span in code)
+    )
