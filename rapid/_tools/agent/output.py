@@ -7,20 +7,18 @@ import os
 import select
 import sys
 import threading
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
+from queue import SimpleQueue
 from typing import Self
 
 from rapid._base.concurrency.threads import Thread, start_thread
-from rapid._base.system.processes import is_broken_pipe
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.reports import Report, now
 
 LIMIT = 1 << 20
 """The maximum size of the buffer in bytes. Further lines are dropped and counted."""
-FIRST_PAUSE, LONGEST_PAUSE = 0.1, 5.0
-"""Seconds between attempts to write after a failure. Each pause is twice as long as the previous one."""
 FLUSH = 1.0
 """The timeout in seconds for flushing the buffer at exit."""
 LONGEST_LINE = 1 << 16
@@ -30,9 +28,8 @@ LONGEST_LINE = 1 << 16
 class LineWriter:
     """Writes lines to a file descriptor on a separate thread, so that callers never block.
 
-    Lines are buffered while nobody reads them and while writing fails, for example on a full disk or a pipe
-    without a reader. Failed writes are retried until they succeed. When the buffer has ``LIMIT`` bytes, new
-    lines are dropped, and a line with their number precedes the next one.
+    A line is dropped when the buffer has ``LIMIT`` bytes, or when writing it fails, for example on a full
+    disk. A line with the number of the dropped ones takes their place.
 
     Args:
         descriptor: The file descriptor.
@@ -56,137 +53,85 @@ class LineWriter:
         self._stats = stats
         self._reason = name.replace(" ", "_")
         self._complaints = complaints
-        self._waiting: deque[bytes] = deque()
+        self._queue: SimpleQueue[tuple[int, bytes] | None] = SimpleQueue()
+        """Each line, after the number of lines that were dropped before it. None ends the thread."""
+        self._lock = threading.RLock()
         self._size = 0
         self._dropped = 0
-        """The number of lines that were dropped after the last buffered line and are not reported yet."""
-        self._is_partly_written = False
-        """Whether the first buffered line is the rest of a partly written line."""
+        """The number of lines that were dropped after the last buffered line."""
+        self._unwritten = 0
+        """The number of lines that are neither written nor reported as missing."""
         self._reported_errors: set[int | None] = set()
         self.problem: OSError | None = None
         """The error of the last attempt to write, or None when it succeeded."""
-        self._changed = threading.Condition()
+        self._is_in_line = False
         self._closing = False
         self._thread: Thread | None = None
 
     def write(self, line: str) -> None:
         """Write a line without blocking. A line break is added. Thread-safe."""
-        data = line.encode(errors="backslashreplace") + b"\n"
-        with self._changed:
+        data = _encode(line)
+        with self._lock:
+            self._unwritten += 1
+            if self._thread is None:
+                with suppress(RuntimeError):  # the system lacks the resources now
+                    self._thread = start_thread(self._run, self._name)
             # a line above the limit is accepted when the buffer is empty
-            full = self._waiting and self._size + len(data) > LIMIT
-            if self._closing or full or not self._start_thread():
-                self._drop()
-                return
-            self._report_dropped()
-            self._append(data)
-            self._changed.notify()
+            if self._closing or self._thread is None or (self._size and self._size + len(data) > LIMIT):
+                self._dropped += 1
+                self._stats[f"lines_dropped:{self._reason}"] += 1
+            else:
+                self._put(data)
 
     def close(self, within: float) -> int:
         """Accept no more lines, flush for up to ``within`` seconds, and return the number of lost lines."""
-        with self._changed:
+        with self._lock:
             self._closing = True
-            self._changed.notify()
-            thread = self._thread
-        if thread is not None:
-            thread.join(within)
-        with self._changed:
-            return len(self._waiting) + self._dropped
+            self._put(b"")
+            self._queue.put(None)
+        if self._thread is not None:
+            self._thread.join(within)
+        return self._unwritten
 
-    def _start_thread(self) -> bool:
-        """Start the writing thread if needed. Returns False when the system lacks the resources now."""
-        if self._thread is None:
-            with suppress(RuntimeError):
-                self._thread = start_thread(self._run, self._name)
-        return self._thread is not None
-
-    def _append(self, data: bytes) -> None:
-        self._waiting.append(data)
-        self._size += len(data)
-
-    def _drop(self) -> None:
-        self._dropped += 1
-        self._stats[f"lines_dropped:{self._reason}"] += 1
-
-    def _report_dropped(self) -> None:
-        """Add a line with the number of dropped lines, if there are any."""
-        if self._dropped:
-            self._append(self._missing_line(self._dropped))
-            self._dropped = 0
+    def _put(self, data: bytes) -> None:
+        self._queue.put((self._dropped, data))
+        self._size, self._dropped = self._size + len(data), 0
 
     def _run(self) -> None:
-        pause = FIRST_PAUSE
-        while (data := self._next()) is not None:
-            error = self._write_first(data)
-            if error is None:
-                pause = FIRST_PAUSE
-            elif self._wait_before_retry(pause):
-                return
-            else:
-                pause = min(2 * pause, LONGEST_PAUSE)
+        missing = 0
+        for dropped, data in iter(self._queue.get, None):
+            missing += dropped
+            is_written = self._write(_encode(self._missing(missing)) + data if missing else data)
+            with self._lock:
+                self._size -= len(data)
+                if is_written:
+                    self._unwritten, missing = self._unwritten - missing - bool(data), 0
+                elif data:
+                    missing += 1
+                    self._stats[f"lines_dropped:{self._reason}"] += 1
+                if self._dropped and not self._size:  # report them at once, not only before the next line
+                    self._put(b"")
 
-    def _next(self) -> bytes | None:
-        """Wait for a line and return it, or None at the end. It stays in the buffer until it is written."""
-        with self._changed:
-            while not self._waiting:
-                # report dropped lines at once, and not only before the next line
-                self._report_dropped()
-                if not self._waiting:
-                    if self._closing:
-                        return None
-                    self._changed.wait()
-            return self._waiting[0]
-
-    def _write_first(self, data: bytes) -> OSError | None:
-        """Write the first buffered line. On failure, keep the rest of the line and return the error."""
-        written = 0
+    def _write(self, data: bytes) -> bool:
+        """Write whole lines, and return whether that has succeeded."""
+        data = b"\n" * self._is_in_line + data  # a line that was cut off must not spoil the next
         try:
-            while written < len(data):
-                written += _write_some(self._descriptor, data[written:])
+            while data:
+                written = _write_some(self._descriptor, data)
+                self._is_in_line, data = not data[:written].endswith(b"\n"), data[written:]
         except OSError as error:
-            self._record_failure(error, data, written)
-            return error
-        with self._changed:
-            self._replace_first(b"")
-            self._is_partly_written = False
-            self.problem = None
-        return None
-
-    def _record_failure(self, error: OSError, data: bytes, written: int) -> None:
-        with self._changed:
-            self._stats[f"writes_failed:{self._reason}"] += 1
             self.problem = error
-            self._is_partly_written = self._is_partly_written or written > 0
-            if self._is_partly_written and is_broken_pipe(error):
-                # the reader of the first part has exited, and the next reader must not get the rest
-                self._stats[f"lines_dropped:{self._reason}"] += 1
-                self._replace_first(b"\n" + self._missing_line(1))
-                self._is_partly_written = False
-            else:
-                self._replace_first(data[written:])
-            first_time = error.errno not in self._reported_errors
-            self._reported_errors.add(error.errno)
-        if first_time and self._complaints is not None:
-            self._complaints.write(
-                f"rapid agent: cannot write to {self._name}: {error.strerror}; up to {LIMIT >> 20} MiB"
-                " of lines are buffered until it works again"
-            )
-
-    def _wait_before_retry(self, pause: float) -> bool:
-        """Wait before retrying a write. Return True, without waiting, if the writer is closing."""
-        with self._changed:
-            if self._closing:
-                return True
-            self._changed.wait_for(lambda: self._closing, pause)
+            self._stats[f"writes_failed:{self._reason}"] += 1
+            if self._complaints is not None and error.errno not in self._reported_errors:
+                self._reported_errors.add(error.errno)
+                self._complaints.write(f"rapid agent: cannot write to {self._name}: {error.strerror}")
             return False
+        self.problem = None
+        return True
 
-    def _replace_first(self, rest: bytes) -> None:
-        self._size += len(rest) - len(self._waiting.popleft())
-        if rest:
-            self._waiting.appendleft(rest)
 
-    def _missing_line(self, count: int) -> bytes:
-        return self._missing(count).encode(errors="backslashreplace") + b"\n"
+def _encode(line: str) -> bytes:
+    return line.encode(errors="backslashreplace") + b"\n"
 
 
 def _write_some(descriptor: int, data: bytes) -> int:

@@ -139,22 +139,22 @@ def test_a_pipe_that_somebody_has_made_non_blocking(pipe: Pipe) -> None:
 
 
 @needs_full
-def test_a_full_disk_is_said_once_and_lines_go_out_when_there_is_room_again(pipe: Pipe) -> None:
+def test_a_full_disk_is_said_once_and_its_lost_lines_when_there_is_room_again(pipe: Pipe) -> None:
     stats: Counter[str] = Counter()
     descriptor = os.open(FULL, os.O_WRONLY)
     try:
         writer = LineWriter(descriptor, "disk", missing, stats, complaints=pipe.writer)
         writer.write("first")
         writer.write("second")
-        wait_until(lambda: stats["writes_failed:disk"] >= 2)
+        wait_until(lambda: stats["lines_dropped:disk"] == 2)
         os.dup2(pipe.writing, descriptor)
+        writer.write("third")
         complaint, first, second = pipe.read(lambda lines: len(lines) == 3)
-        assert complaint.startswith("rapid agent: cannot write to disk: No space left on device; ")
-        assert (first, second) == ("first", "second")
+        assert complaint == "rapid agent: cannot write to disk: No space left on device"
+        assert (first, second) == ("2 missing", "third")
         assert writer.close(20) == 0
     finally:
         os.close(descriptor)
-    assert "lines_dropped:disk" not in stats
 
 
 @needs_full
@@ -178,12 +178,12 @@ def test_another_reader_gets_whole_lines_only(tmp_path: Path) -> None:
     stats: Counter[str] = Counter()
     writer = LineWriter(writing, "fifo", missing, stats)
     writer.write("x" * (LIMIT // 2))
-    writer.write("next")
     os.set_blocking(first, True)
     assert os.read(first, 10) == b"x" * 10
     os.close(first)
     wait_until(lambda: stats["writes_failed:fifo"])
     second = os.open(fifo, os.O_RDONLY)
+    writer.write("next")
     with os.fdopen(second, encoding="utf-8") as lines:
         rest = next(lines)  # what was in the pipe
         assert (len(rest) < LIMIT // 2, next(lines), next(lines)) == (True, "1 missing\n", "next\n")
