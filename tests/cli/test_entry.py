@@ -40,7 +40,7 @@ def finished(*arguments: str) -> tuple[int, str, str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=SLOW)])
-def test_an_agent_that_leaves_ends_without_taking_the_interpreter_apart(number: signal.Signals) -> None:
+def test_an_agent_that_leaves_runs_the_exit_functions(number: signal.Signals) -> None:
     with watched("agent", "--listen", "127.0.0.1:0", "--settings", "local") as process:
         assert process.stdout is not None
         lines = iter(process.stdout.readline, "")
@@ -48,7 +48,6 @@ def test_an_agent_that_leaves_ends_without_taking_the_interpreter_apart(number: 
         process.send_signal(number)
         out, err = process.communicate(timeout=50)
     assert (process.returncode, err) == (0, "")
-    # all is written that was to be, in the functions for the end of the process, too
     assert out.splitlines()[-1] == "collecting True True"
 
 
