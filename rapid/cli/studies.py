@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from rapid._base.system.processes import is_broken_pipe
+from rapid._tools.bench.progress import followed
 from rapid.cli import figures
-from rapid.cli.progress import followed
 from rapid.cli.simulated_size import check_size
 from rapid.cli.workers import pool
 from rapid.errors import RapidError

@@ -12,7 +12,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from rapid.cli import bench, main, progress, studies
+from rapid._tools.bench import progress
+from rapid.cli import bench, main, studies
 from rapid.cli.simulated_size import MEMBER_BYTES
 from rapid.simulation.studies.sample import sampled
 
@@ -221,8 +222,8 @@ def test_bad_parameters_are_refused_by_name(
 def test_progress_is_told_only_of_what_takes_long(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    times = iter([0.0, 0.5, 1.9, 2.5, 2.5, 4.0, 5.0, 5.0])
-    monkeypatch.setattr("rapid.cli.progress.time.monotonic", lambda: next(times))
+    times = iter([0.0, 0.0, 0.5, 1.9, 2.5, 2.5, 4.0, 5.0, 5.0])
+    monkeypatch.setattr("rapid._tools.bench.progress.time.monotonic", lambda: next(times))
     assert list(progress.followed("abcde", 5, "work")) == list("abcde")
     printed = capsys.readouterr()
     assert (printed.out, printed.err) == ("", "work: 3 of 5\nwork: 5 of 5\n")

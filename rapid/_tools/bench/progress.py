@@ -1,4 +1,4 @@
-"""Shows the progress of a benchmark on standard error: the runs, and the current step."""
+"""Shows the progress of a benchmark or a study on standard error: the runs, and the current step."""
 
 from __future__ import annotations
 
@@ -61,12 +61,12 @@ class Progress:
         if self._bars is not None:
             self._bars.update(self._step, description=what, completed=done, total=total)
         else:
-            self._print(f"{self._what}: {what} {done:.0f} of {total:.0f}")
+            self._print(f"{self._what}: {what}".rstrip() + f" {done:.0f} of {total:.0f}")
 
     def _print(self, text: str) -> None:
         if time.monotonic() - self._last >= QUIET:
             self._last = time.monotonic()
-            show(f"{self._done + 1} of {self._runs}: {text}", sys.stderr)
+            show(f"{self._done + 1} of {self._runs}: " * (self._runs > 1) + text, sys.stderr)
 
     def end(self, line: str = "") -> None:
         """End the current run, and print the line, if any, on standard output."""
@@ -102,6 +102,7 @@ def _bars() -> Bars:
     from rich.progress import BarColumn, MofNCompleteColumn, TextColumn, TimeElapsedColumn
     from rich.progress import Progress as Bars
 
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
+    text = TextColumn("{task.description}", markup=False)
+    columns = (text, BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     # standard output is not redirected, so that results can be piped while the bars show
     return Bars(*columns, console=Console(stderr=True), transient=True, redirect_stdout=False)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from html import escape
 from pathlib import Path
+from typing import Any
 
 from rapid._tools.bench.answer import list_sentences
 from rapid._tools.bench.answer_plots import plot_answer
@@ -25,7 +26,7 @@ from rapid._tools.bench.summary import INTRODUCTION as _SUMMARY
 from rapid._tools.bench.summary import summary
 from rapid._tools.bench.tables import find_title, format_markdown, spread
 from rapid._tools.bench.terms import list_terms
-from rapid.errors import RapidError
+from rapid.errors import MissingExtraError, RapidError
 
 Row = Sequence[str]
 
@@ -64,8 +65,8 @@ td.number { white-space: nowrap; font-variant-numeric: tabular-nums; }
 td.prose { min-width: 7rem; }
 figure { margin: 1.5rem 0; }
 figure svg { max-width: 100%; min-width: 36rem; height: auto; }
-.answer figure svg { width: 48rem; min-width: 0; }
-figcaption, .conditions { color: #555; font-size: 14px; }
+figure.answer svg { width: 48rem; min-width: 0; }
+figcaption, details { color: #555; font-size: 14px; }
 """
 
 
@@ -86,8 +87,9 @@ def write(store: Store, out: Path, *, compare_commits: bool) -> list[Path]:
         raise RapidError(f"cannot create the directory {out}: {problem}") from problem
     page, tables = out / "index.html", out / "summary.md"
     markdown = "".join(f"{part}\n" for part in _markdown(store, found))
-    html = _html(store, found, list_terms(markdown), out / "figures")
-    page.write_text("".join(f"{part}\n" for part in html), encoding="utf-8")
+    terms = "".join(f"<dt>{escape(a)}</dt><dd>{escape(b)}</dd>" for a, b in list_terms(markdown).items())
+    parts = _markdown(store, found, _Figures(out / "figures"), f"## Terms\n\n<dl>{terms}</dl>\n")
+    page.write_text(_render("\n".join(parts)), encoding="utf-8")
     tables.write_text(markdown, encoding="utf-8")
     return [page, tables]
 
@@ -174,21 +176,48 @@ _HEAD = (
 )
 
 
-def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
+class _Figures:
+    """Saves each figure under a name of its own, and returns it as a block of HTML."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._names: Counter[str] = Counter()
+
+    def show(self, plot: Plot, topic: str, kind: str = "detail") -> str:
+        self._names[name := f"{topic}-{plot.name}"] += 1
+        number = f"-{self._names[name]}" * (self._names[name] > 1)
+        (self._folder / f"{name}{number}.svg").write_text(plot.svg, encoding="utf-8")
+        html = f"<div class=wide>{plot.svg}</div><figcaption>{escape(plot.caption)}</figcaption>"
+        # a blank line would end the block
+        return "\n".join(
+            ["", f"<figure class={kind}>", *filter(str.strip, html.splitlines()), "</figure>", ""]
+        )
+
+
+def _markdown(
+    store: Store, found: list[Section], figures: _Figures | None = None, terms: str = ""
+) -> Iterator[str]:
+    """Yield the report's blocks. Only the page has ``figures`` and ``terms``."""
     yield "# Benchmarks\n"
-    for section, sentences in _answers(found):
-        yield f"**{_escape_markdown(_title(section))}**\n"
-        yield "".join(f"- {_escape_markdown(sentence)}\n" for sentence in sentences)
+    answers = _answers(found)
+    for section, sentences in followed(answers, len(answers), "answers drawn"):
+        topic, title = section.conditions.experiment, _escape_markdown(_title(section))
+        drawn = [figures.show(plot, topic, "answer") for plot in plot_answer(section)] if figures else []
+        yield from (f"## {title}\n" if figures else f"**{title}**\n", *drawn[:1])
+        yield from ("".join(f"- {_escape_markdown(sentence)}\n" for sentence in sentences), *drawn[1:])
+    if figures:
+        yield f"{terms}\n## Summary\n"
     yield f"{_SUMMARY}\n"
     yield _markdown_table(*summary(found))
     yield f"\n{_HEAD}"
     if exhibits := _exhibits(found):
         yield f"\n## Beside the paper\n\n{INTRODUCTION}"
-    for exhibit in exhibits:
+    for exhibit in followed(exhibits, len(exhibits), "the paper's figures drawn"):
         yield f"\n### {_escape_markdown(exhibit.title)}\n\n{_escape_markdown(exhibit.text)}\n"
         yield _markdown_table(exhibit.table[0], exhibit.table[1:])
-    for section in found:
-        yield f"\n## {_escape_markdown(_title(section))}\n"
+        yield from (figures.show(draw(), "paper") for draw in exhibit.plots) if figures else ()
+    for section in followed(found, len(found), "sections drawn"):
+        yield f"\n## {'Details: ' if figures else ''}{_escape_markdown(_title(section))}\n"
         yield _markdown_table(*table(section))
         yield from (f"\n{caveat}" for caveat in list_caveats(section.cells))
         if (ratios := _ratios(section))[1]:
@@ -199,6 +228,8 @@ def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
         if failures := problems(section):
             yield ""
             yield from (f"- {_escape_markdown(line)}" for line in failures)
+        if figures:
+            yield from (figures.show(plot, section.conditions.experiment) for plot in plots(section))
     if (hosts := _hosts(store))[1]:
         yield f"\n## Hosts\n\n{_HOSTS}\n"
         yield _markdown_table(*hosts)
@@ -221,73 +252,24 @@ def _escape_line(text: str) -> str:
     return escape(" ".join(text.split()), quote=False)
 
 
-def _html(store: Store, found: list[Section], terms: Mapping[str, str], figures: Path) -> Iterator[str]:
-    names: Counter[str] = Counter()
+def _render(markdown: str) -> str:
+    """Return the page. In its tables a sentence gets room, and a number stays on one line."""
+    try:
+        from markdown_it import MarkdownIt
+    except ImportError as absent:
+        raise MissingExtraError("a report", "bench", "markdown-it-py") from absent
 
-    def show(plot: Plot, topic: str) -> str:
-        names[name := f"{topic}-{plot.name}"] += 1
-        number = f"-{names[name]}" * (names[name] > 1)
-        (figures / f"{name}{number}.svg").write_text(plot.svg, encoding="utf-8")
-        return _html_figure(plot)
+    def open_cell(_: object, tokens: Sequence[Any], index: int, *__: object) -> str:
+        text = tokens[index + 1].content
+        kind = " class=prose" if len(text) > _LONGEST_NUMBER else " class=number" * text[:1].isdigit()
+        return f"<td{kind}>"
 
-    yield "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n<title>Benchmarks</title>"
-    yield '<meta name=viewport content="width=device-width, initial-scale=1">'
-    yield f"<style>{_STYLE}</style>\n<h1>Benchmarks</h1>"
-    answers = _answers(found)
-    for section, sentences in followed(answers, len(answers), "answers drawn"):
-        drawn = [show(plot, section.conditions.experiment) for plot in plot_answer(section)]
-        yield f"<section class=answer>\n<h2>{escape(_title(section))}</h2>"
-        yield from (*drawn[:1], _html_list(sentences), *drawn[1:], "</section>")
-    yield "<h2>Terms</h2>\n<dl>"
-    for term, meaning in terms.items():
-        yield f"<dt>{escape(term)}</dt><dd>{escape(meaning)}</dd>"
-    yield f"</dl>\n<h2>Summary</h2>\n<p>{escape(_SUMMARY)}</p>"
-    yield from _html_table(*summary(found))
-    yield f"<p>{escape(_HEAD)}</p>"
-    if exhibits := _exhibits(found):
-        yield f"<h2>Beside the paper</h2>\n<p>{escape(INTRODUCTION)}</p>"
-    for exhibit in followed(exhibits, len(exhibits), "the paper's figures drawn"):
-        yield f"<h3>{escape(exhibit.title)}</h3>\n<p>{escape(exhibit.text)}</p>"
-        yield from _html_table(exhibit.table[0], exhibit.table[1:])
-        yield from (show(draw(), "paper") for draw in exhibit.plots)
-    for section in followed(found, len(found), "sections drawn"):
-        conditions = escape(_list_conditions(section))
-        yield f"<h2>Details: {escape(_title(section))}</h2>"
-        yield from _html_table(*table(section))
-        yield from (f"<p>{escape(caveat)}</p>" for caveat in list_caveats(section.cells))
-        if (ratios := _ratios(section))[1]:
-            yield f"<p>{escape(METHOD)}</p>"
-            yield from _html_table(*ratios)
-        yield f"<details class=conditions><summary>Conditions</summary>{conditions}</details>"
-        if failures := problems(section):
-            yield _html_list(failures)
-        yield from (show(plot, section.conditions.experiment) for plot in plots(section))
-    if (hosts := _hosts(store))[1]:
-        yield f"<h2>Hosts</h2>\n<p>{escape(_HOSTS)}</p>"
-        yield from _html_table(*hosts)
-    yield "<details><summary>Commands and machines</summary>"
-    yield from _html_table(*_sessions(store))
-    yield "</details>"
-
-
-def _html_list(lines: Sequence[str]) -> str:
-    return f"<ul>{''.join(f'<li>{escape(line)}</li>' for line in lines)}</ul>"
-
-
-def _html_figure(plot: Plot) -> str:
-    caption = f"<figcaption>{escape(plot.caption)}</figcaption>"
-    return f"<figure>\n<div class=wide>{plot.svg}</div>{caption}\n</figure>"
-
-
-def _html_table(header: Row, rows: Sequence[Row]) -> Iterator[str]:
-    yield "<div class=wide tabindex=0><table>"
-    yield f"<tr>{''.join(f'<th>{escape(cell)}</th>' for cell in header)}</tr>"
-    for row in rows:
-        yield f"<tr>{''.join(map(_html_cell, row))}</tr>"
-    yield "</table></div>"
-
-
-def _html_cell(text: str) -> str:
-    """Return an HTML table cell, styled so that a sentence gets room and a number stays on one line."""
-    kind = " class=prose" if len(text) > _LONGEST_NUMBER else " class=number" * text[:1].isdigit()
-    return f"<td{kind}>{escape(text)}</td>"
+    renderer = MarkdownIt().enable("table")
+    renderer.add_render_rule("table_open", lambda *_: "<div class=wide tabindex=0><table>")
+    renderer.add_render_rule("table_close", lambda *_: "</table></div>\n")
+    renderer.add_render_rule("td_open", open_cell)
+    return (
+        "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n<title>Benchmarks</title>\n"
+        '<meta name=viewport content="width=device-width, initial-scale=1">\n'
+        f"<style>{_STYLE}</style>\n{renderer.render(markdown)}"
+    )
