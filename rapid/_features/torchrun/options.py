@@ -41,8 +41,6 @@ class Options:
         self.member: dict[str, Any] = {
             "seeds": self.seeds,
             "cluster_name": job,
-            # so that the first endpoint may be missing, and founds no second cluster when it restarts alone
-            "bootstrap_expect": 1 if "cluster_id" in given else len(self.seeds) // 2 + 1,
             "settings": getattr(rapid.Settings, preset)(**settings),
             "tls": _create_tls(given),
             **{key: given[key] for key in given.keys() & _MEMBER},

@@ -301,7 +301,7 @@ def test_a_variable_named_after_any_flag_works_or_gets_advice_that_works(monkeyp
             continue
         with monkeypatch.context() as patch:
             patch.setenv(variable, "1")
-            configured({}, warn=warnings.append)
+            configured({"seeds": "a:1"}, warn=warnings.append)
         [warning] = warnings
         meant = re.search(r"did you mean (\w+)", warning)
         assert variable in warning

@@ -149,20 +149,10 @@ def test_the_admin_url_as_printed(read, url):
 @pytest.mark.parametrize(
     ("arguments", "sources", "warning"),
     [
-        ((), {"RAPID_SEED": "b:1"}, "RAPID_SEED is not an option and is ignored; did you mean RAPID_SEEDS?"),
-        ((), {"RAPID_PEERS": "b:1"}, "did you mean RAPID_SEEDS?"),
-        ((), {"RAPID_SEEDS__0": "b:1"}, "did you mean RAPID_SEEDS?"),
         ((), {"RAPID_JOIN_TIMEOUT": "9"}, "did you mean RAPID_SETTINGS__JOIN_TIMEOUT?"),
         ((), {"RAPID_METADATA_ZONE": "a"}, "did you mean RAPID_METADATA?"),
-        ((), {"RAPID_SEEDS": ","}, "(RAPID_SEEDS); without seeds"),
-        (("--seed-file", ""), {}, "(an argument); without seeds"),
-        (("--seed-dns", " "), {}, "(an argument); without seeds"),
         (("--config", ""), {}, "config: the argument is empty"),
-        ((), {"RAPID_SEED_DNS": ""}, "(RAPID_SEED_DNS); without seeds"),
-        ((), {"file": "seed_file = ''"}, "agent.toml); without seeds"),
-        ((), {"file": "[metadata]\nseed_dns = 'b:1'"}, "seed_dns is read as metadata"),
         ((), {"file": ""}, "agent.toml sets no option"),
-        ((), {"RAPID_TLS_CA": ""}, "tls_ca is empty and is ignored (RAPID_TLS_CA)"),
         ((), {"file": "cluster_name = 'a'", "RAPID_CLUSTER_NAME": ""}, "overrides the value in"),
         (("--seed", "b:1"), {"RAPID_SEED_DNS": "c:1"}, "seed_dns (RAPID_SEED_DNS) is ignored: seeds"),
         (("--seed-file", "x", "--seed-file", "y"), {}, "--seed-file x is ignored"),
@@ -172,6 +162,25 @@ def test_ignored_input_is_reported(read, arguments, sources, warning):
     _, warned = read(*arguments, **sources)
     assert warning in warned
     assert warned.count("\n") == 1
+
+
+@pytest.mark.parametrize(
+    ("sources", "named"),
+    [
+        ({"RAPID_SEED": "b:1"}, "RAPID_SEED is not an option; did you mean RAPID_SEEDS"),
+        ({"RAPID_PEERS": "b:1"}, "did you mean RAPID_SEEDS"),
+        ({"RAPID_SEEDS__0": "b:1"}, "did you mean RAPID_SEEDS"),
+        ({"RAPID_SEEDS": ""}, "RAPID_SEEDS"),
+        ({"RAPID_SEEDS": ","}, "RAPID_SEEDS"),
+        ({"RAPID_SEED_DNS": ""}, "RAPID_SEED_DNS"),
+        ({"file": "seed_file = ''"}, "agent.toml"),
+        ({"file": "[metadata]\nseed_dns = 'b:1'"}, "seed_dns is below"),
+    ],
+)
+def test_seeds_that_were_meant_but_are_missing_are_an_error(read, sources, named):
+    with pytest.raises(SettingsError, match=f"no value.*{named}"):
+        read(**sources)
+    assert read("--seed", "c:1")[0].seeds == ("c:1",)
 
 
 @pytest.mark.parametrize("end", ["\n", "\r", "\r\n"])
@@ -224,6 +233,9 @@ def test_a_value_may_contain_commas(read):
     ("arguments", "sources", "error"),
     [
         (("--tls-ca", ""), {}, "tls_ca: the argument is empty"),
+        (("--seed-file", ""), {}, "seed_file: the argument is empty"),
+        ((), {"RAPID_TLS_CA": ""}, "tls_ca: no value"),
+        ((), {"RAPID_STATE": ""}, "state: no value"),
         (("--seed-command", "a | b"), {}, "needs a shell"),
         (("--seed", ","), {}, "seeds: the argument is empty"),
         (("--seed", "http://b:1"), {}, "not a URL"),
