@@ -273,14 +273,6 @@ def test_a_request_for_another_process_is_not_reported(message: Message, reason:
     assert insider.reports() == []
 
 
-def test_no_update_is_reported_while_a_member_speaks_the_level_before() -> None:
-    insider = Insider(view_of(3), level=1)
-    for _ in range(2):
-        insider.hears(UpdateRequest(at(2), replace(insider.peer(2), metadata=ZONE), HERE, 7))
-    assert insider.reports() == []
-    assert insider.node.stats["late_update_requests"] == 2
-
-
 # -- its own wishes
 
 

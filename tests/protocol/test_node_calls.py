@@ -251,17 +251,6 @@ def test_the_only_member_keeps_its_vote() -> None:
     assert member_of(2).node.update_refusal(votes=False) is None
 
 
-def test_there_are_no_updates_while_members_speak_the_first_level() -> None:
-    process = founder(level=1)
-    expected = (
-        "some members speak level 1 of the protocol, which has no updates; "
-        "install a newer version there first"
-    )
-    assert process.node.update_refusal() == expected
-    with pytest.raises(StateError, match=expected):
-        process.node.update(1.0, metadata={})
-
-
 # -- leases
 
 

@@ -68,7 +68,7 @@ async def test_the_level_of_a_durable_member_takes_nothing_from_its_metadata(net
     full = {"k": "v" * (METADATA_LIMIT - 1)}
     a, b = await network.start(2, durable=True)
     assert a.view.member(b.endpoint).metadata == {}
-    assert LEVEL_KEY in a._run.member.configuration.member(b.endpoint).metadata
+    assert LEVEL_KEY in a._run.driver.configuration.member(b.endpoint).metadata
     await network.spawn(b, b.update(metadata=full))
     c = await network.add(durable=True, metadata=full)
     assert c.view.member(b.endpoint).metadata == c.view.member(c.endpoint).metadata == full

@@ -118,16 +118,6 @@ async def test_an_update_ends_when_the_member_is_closed() -> None:
             await update
 
 
-async def test_members_of_an_older_version_keep_others_from_updates(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with Cluster(ANY) as a:
-        with monkeypatch.context() as older:
-            older.setattr("rapid.protocol.node.LEVEL_UPDATES", 99)
-            with pytest.raises(rapid.StateError, match="newer version"):
-                await a.update(metadata={"a": "b"})
-        assert a.status.state.is_ready
-        assert (await a.update(metadata={"a": "b"})).version == 2
-
-
 def test_a_process_without_seeds_has_to_vote() -> None:
     with pytest.raises(rapid.SettingsError, match=r"^votes: .*without seeds"):
         Cluster(ANY, votes=False)

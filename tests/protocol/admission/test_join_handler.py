@@ -93,9 +93,9 @@ def test_a_joiner_may_name_this_cluster_or_one_that_it_has_replaced(expected: Cl
     assert observer.said() == [(TOKEN, observer.referral(attempt=7))]
 
 
-def test_a_process_of_an_old_version_is_refused_where_some_members_do_not_vote() -> None:
-    observer = Observer(voters=2)
-    old = Member(JOINER.endpoint, NodeId.draw(Random(1), level=1))
+def test_a_process_of_an_old_version_is_refused() -> None:
+    observer = Observer()
+    old = Member(JOINER.endpoint, NodeId.draw(Random(1), level=8))
     detail = level_conflict(observer.view, old)
     assert detail is not None
     rejected = Notify(Rejected("join_with_other_level", old.endpoint))
@@ -145,11 +145,11 @@ def refuse(observer: Observer) -> None:
 
 
 def refuse_an_old_version(observer: Observer) -> None:
-    observer.ask(Member(JOINER.endpoint, NodeId.draw(Random(1), level=1)), token=None)
+    observer.ask(Member(JOINER.endpoint, NodeId.draw(Random(1), level=8)), token=None)
 
 
 def refuse_to_observe_an_old_version(observer: Observer) -> None:
-    observer.observe(Member(JOINER.endpoint, NodeId.draw(Random(1), level=1)), token=None)
+    observer.observe(Member(JOINER.endpoint, NodeId.draw(Random(1), level=8)), token=None)
 
 
 def find_the_address_in_use(observer: Observer) -> None:

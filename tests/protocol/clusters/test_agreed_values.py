@@ -11,7 +11,6 @@ from rapid.overlay.agreed_values import DELETION, NAMES_LIMIT, TOTAL_LIMIT, VALU
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.proto.codec import encode
-from rapid.protocol.outputs import JoinFailed
 from rapid.settings import Settings
 from rapid.simulation import World
 
@@ -61,18 +60,15 @@ def test_of_racing_writes_one_wins_and_other_names_share_its_view():
     assert not world.stats()["classic_rounds"]
 
 
-@pytest.mark.parametrize("level", [3, 4])
-def test_a_value_is_deleted_only_when_all_members_can(level):
-    world, members = cluster(2)
-    world.start(world.add("other:7400", seeds=members, level=level))
-    world.expect_agreement(30.0)
+def test_a_value_is_deleted_and_written_again():
+    world, members = cluster()
     value = write(world, members[0], "a", b"1")
     world.run(1.0)
     deletion = Value("a", 2, b"", DELETION)
-    assert (world.newest.problem(Cut.of(writes=[deletion])) is None) == (level == 4)
+    assert world.newest.problem(Cut.of(writes=[deletion])) is None
     world.call(world.live[0], lambda node, now: node.write(deletion, value, now))
     world.run(2.0)
-    assert held(world, "a") == {None if level == 4 else value}
+    assert held(world, "a") == {None}
     again = write(world, members[1], "a", b"2")
     world.run(2.0)
     assert held(world, "a") == {again}
@@ -149,32 +145,6 @@ def test_constant_writes_delay_neither_removals_nor_joins():
     world.start(world.add_members(2))
     world.expect_agreement(5.0)
     assert world.newest.values.get("a").revision > 1
-
-
-def test_a_write_waits_for_the_last_member_of_an_older_version():
-    world, members = cluster()
-    world.start(world.add("old:7400", level=2))
-    world.expect_agreement(30.0)
-    value = write(world, members[0], "a", b"1")
-    world.run(5.0)
-    assert held(world, "a") == {None}
-    world.leave("old:7400")
-    world.run(5.0)
-    assert held(world, "a") == {value}
-
-
-@pytest.mark.parametrize("delay", [0.0, 0.04, 0.08, 0.12, 3.0])
-def test_an_older_version_never_shares_a_view_with_values(delay):
-    world, members = cluster()
-    write(world, members[0], "a", b"1")
-    world.run(delay)
-    world.start(world.add("old:7400", level=2))
-    world.run(40.0)
-    view = world.view_of(members[0])
-    assert (view.size, len(view.values)) in ((3, 1), (4, 0))
-    if view.values:
-        [failure] = [e for _, e in world.processes_of("old:7400")[-1].events if isinstance(e, JoinFailed)]
-        assert "needs level 3" in failure.reason
 
 
 def test_a_cut_with_a_stale_write_or_an_older_joiner_is_refused():

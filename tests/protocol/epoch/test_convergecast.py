@@ -178,12 +178,6 @@ def test_alerts_travel_together_to_the_parent_and_only_once():
     assert [batch.alerts for _, _, batch in member.run(1.3)] == [(third,)]
 
 
-def test_a_cluster_with_older_members_floods_from_the_start():
-    view = configuration(100)
-    assert view.level < 3
-    assert Epoch(new_context(view.voters[1], Settings.lan(), Random(1), {}), view, 0.0).gossip.divert is None
-
-
 def test_a_new_parent_gets_all_entries():
     member = Proband()
     alerts = down(member.others[0]), down(member.parent)

@@ -12,10 +12,10 @@ from rapid.simulation import World
 from rapid.views.view import ViewChange
 
 
-def cluster(voters=3, workers=4, *, durable=True, level=None):
+def cluster(voters=3, workers=4, *, durable=True):
     world = World(1)
-    voting = [world.add(f"v{number}:7400", durable=durable, level=level) for number in range(voters)]
-    others = [world.add(f"w{number}:7400", votes=False, level=level) for number in range(workers)]
+    voting = [world.add(f"v{number}:7400", durable=durable) for number in range(voters)]
+    others = [world.add(f"w{number}:7400", votes=False) for number in range(workers)]
     world.start()
     world.expect_agreement(30.0)
     world.run(8.0)
@@ -81,9 +81,9 @@ def test_the_voter_of_a_released_seat_returns_as_a_new_member() -> None:
     assert world.newest.member(voters[2]).node_id != before
 
 
-def fail_to_leave(level=None, workers=2):
+def fail_to_leave(workers=2):
     """Have one of two voters leave while the other restarts."""
-    world, (stays, leaves), _ = cluster(2, workers, level=level)
+    world, (stays, leaves), _ = cluster(2, workers)
     requests = []
     world.watch(lambda _, message: isinstance(message, Leaving) and requests.append(message))
     world.restart(stays, after=7.0)
@@ -103,11 +103,6 @@ def test_a_leave_that_nobody_agreed_to_can_be_repeated() -> None:
     assert world.processes_of(leaves)[-1].ended_by.agreed
     assert world.processes_of(leaves)[-1].host.disk is None
     assert admits_a_joiner(world, stays)
-
-
-def test_beside_an_older_release_the_state_is_discarded_with_the_request() -> None:
-    world, _, leaves, _ = fail_to_leave(level=3)
-    assert world.processes_of(leaves)[-1].host.disk is None
 
 
 def is_removed_by_an_old_request():
@@ -163,12 +158,4 @@ def test_a_release_is_refused_with_the_reason() -> None:
     world.crash(voters[1])
     world.run(30.0)
     with pytest.raises(StateError, match="needs a quorum"):
-        release(world, voters[0], voters[2])
-
-
-def test_members_of_an_older_release_keep_their_seats() -> None:
-    world, voters, _ = cluster(level=3)
-    world.crash(voters[2])
-    world.run(5.0)
-    with pytest.raises(StateError, match="upgrade"):
         release(world, voters[0], voters[2])

@@ -1,27 +1,24 @@
 """One member's epoch in a bad network, and across views that change no member."""
 
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.alert_rules import MAX_SWEEPERS
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import LEVEL_0_3
 from rapid.protocol.epoch.quorum_check import NAMED_VOTERS
 from rapid.protocol.outputs import VotersMissing
 from tests.protocol.epoch.test_epoch_alone import ALL, LAN, Alone, others_than
 from tests.protocol.fakes import named
 from tests.protocol.harness import at
 
-member = partial(Alone, level=LEVEL_0_3)
 REVIEW = LAN.reinforcement_timeout
 
 
-def with_unstable_subject(*, noisy, misses=0, status=Status.DOWN, level=4):
+def with_unstable_subject(*, noisy, misses=0, status=Status.DOWN):
     """Others report a subject of this member from 0 s on. In noise, another subject has answered late."""
-    alone = member(level=level)
+    alone = Alone()
     subject, links = alone.subject, alone.context.delays.links
     links.watch((), [at(subject), at(99)])
     for _ in range(2 * noisy):
@@ -52,7 +49,6 @@ def own_alerts(alone):
         ({"noisy": True, "misses": 3}, Status.WITHDRAWN),
         ({"noisy": True, "misses": 8}, Status.DOWN),
         ({"noisy": False}, Status.DOWN),
-        ({"noisy": True, "level": 3}, Status.DOWN),
         ({"noisy": True, "status": Status.LEAVING}, Status.DOWN),
     ],
 )
@@ -82,7 +78,7 @@ def test_an_echoed_report_stands_until_the_subject_has_answered_anew():
     ],
 )
 def test_a_report_is_withdrawn_beside_a_join_but_not_in_a_reset_or_for_a_successor(reason, cut, withdraws):
-    alone = member()
+    alone = Alone()
     alone.epoch.alert(alone.member(1), Status.DOWN, alone.rings(1), 0.0, reason)
     alone.hears(proposals=() if cut is None else (cut,))
     alone.epoch.on_ack(at(1), alone.member(1).node_id, 1.0)
@@ -93,7 +89,7 @@ def test_a_report_is_withdrawn_beside_a_join_but_not_in_a_reset_or_for_a_success
 
 
 def test_a_report_is_repeated_at_once_in_the_next_epoch_and_keeps_its_age():
-    alone = member()
+    alone = Alone()
     subject, links = alone.subject, alone.context.delays.links
     links.watch((), [at(subject)])
     links.record(at(subject), 0.0, answered=False)
@@ -138,7 +134,7 @@ def test_an_expired_member_is_removed_as_soon_as_its_reports_are_repeated():
 
 
 def test_a_voter_continues_its_sweep_in_the_next_epoch():
-    alone = member(10, voters=5)
+    alone = Alone(10, voters=5)
     alone.hears(0.0, alerts=(alone.down(7, 1),))
     alone.run(5.0)
     report = alone.alerted[-1]
@@ -151,7 +147,7 @@ def test_a_voter_continues_its_sweep_in_the_next_epoch():
 
 
 def test_a_joiner_that_has_lost_to_a_routine_view_does_not_wait_again():
-    alone = member()
+    alone = Alone()
     alone.epoch.alert(named(1), Status.UP, 1, 0.0)
     alone.enter_next_epoch(0.01)
     alone.epoch.alert(named(1), Status.UP, 1, 0.02)
@@ -169,7 +165,7 @@ def full_states(alone):
 
 def test_a_non_voter_resends_its_reports_with_a_backoff_that_a_new_report_ends():
     """No digest tells it that the voters have missed them."""
-    alone = member(200, voters=3, me=9)
+    alone = Alone(200, voters=3, me=9)
     first, second, *_ = (alone.view.member(one) for one in dict.fromkeys(alone.view.subjects(at(9))))
     for subject, began in ((first, 0.0), (second, 300.0)):
         alone.sent.clear()
@@ -183,7 +179,7 @@ def test_a_non_voter_resends_its_reports_with_a_backoff_that_a_new_report_ends()
 
 
 def test_a_non_voter_without_reports_only_probes():
-    alone = member(10, voters=5, me=9)
+    alone = Alone(10, voters=5, me=9)
     alone.epoch.on_member_ack(at(8), quorum_lost=True, now=0.0)
     alone.run(5.0)
     assert len(alone.sent) == len(alone.probed(numbered=True)) > 0
@@ -191,7 +187,7 @@ def test_a_non_voter_without_reports_only_probes():
 
 @pytest.mark.parametrize("status", [Status.UP, Status.DOWN, Status.WITHDRAWN, Status.LEAVING])
 def test_a_non_voter_resends_a_report_whose_cause_persists_and_a_withdrawal(status):
-    alone = member(10, voters=5, me=9)
+    alone = Alone(10, voters=5, me=9)
     subject = named(1) if status is Status.UP else alone.member(1)
     alone.epoch.alert(subject, Status.DOWN if status is Status.WITHDRAWN else status, 1, 0.0)
     for now in (2 * LAN.quorum_timeout, 4 * LAN.quorum_timeout):
@@ -206,7 +202,7 @@ def test_a_non_voter_resends_a_report_whose_cause_persists_and_a_withdrawal(stat
 
 
 def test_a_lease_does_not_restore_the_quorum_of_a_voter():
-    alone = member()
+    alone = Alone()
     alone.epoch.alert(alone.member(1), Status.DOWN, ALL, 0.0)
     alone.run(LAN.quorum_timeout)
     alone.epoch.on_leased(LAN.quorum_timeout)
@@ -217,7 +213,7 @@ def test_a_lease_does_not_restore_the_quorum_of_a_voter():
 
 
 def test_a_member_does_not_miss_itself():
-    alone = member()
+    alone = Alone()
     alone.hears(0.0, alerts=(alone.down(0, 0b1111),))
     alone.epoch.await_majority(0.0)
     alone.run(2.0)
@@ -226,7 +222,7 @@ def test_a_member_does_not_miss_itself():
 
 
 def test_a_member_without_a_quorum_names_the_silent_voters_and_how_many_must_return():
-    alone = member(7, voters=5)
+    alone = Alone(7, voters=5)
     alone.hears(0.0, alerts=(alone.down(6, ALL >> 5),))
     assert alone.epoch.missing_voters(0.0) is None
     alone.epoch.await_majority(0.0)
@@ -238,27 +234,26 @@ def test_a_member_without_a_quorum_names_the_silent_voters_and_how_many_must_ret
 
 
 def test_only_some_of_many_reported_voters_are_named():
-    alone = member(60)
+    alone = Alone(60)
     alone.epoch.await_majority(0.0)
     alone.hears(0.0, alerts=tuple(alone.down(number) for number in range(1, 26)))
     assert alone.epoch.missing_voters(0.0) == VotersMissing(tuple(map(at, range(1, 1 + NAMED_VOTERS))), 1)
 
 
 def test_the_proven_end_of_most_voters_ends_the_cluster():
-    alone = member(3)
+    alone = Alone(3)
     alone.epoch.on_ended({alone.member(1).node_id, alone.member(2).node_id})
     assert alone.epoch.cluster_ended
 
 
-@pytest.mark.parametrize("heard_by", ["gossip", "an answer", "the proposal of another voter", "0.2.0"])
+@pytest.mark.parametrize("heard_by", ["gossip", "an answer", "the proposal of another voter"])
 def test_the_leave_of_a_voter_is_proposed_once_a_staying_voter_is_heard_from(heard_by):
-    alone = member(3, level=3 if heard_by == "0.2.0" else 4)
+    alone = Alone(3)
     cut = Cut.of([Removal(at(1), alone.member(1).node_id, left=True)])
     alone.hears(0.0, alerts=(alone.down(1)._replace(status=Status.LEAVING),))
-    if heard_by != "0.2.0":
-        alone.run(LAN.gossip_interval)
-        assert alone.probed(numbered=True) == [(LAN.gossip_interval, at(2))]
-        assert alone.epoch.agreement.proposal is None
+    alone.run(LAN.gossip_interval)
+    assert alone.probed(numbered=True) == [(LAN.gossip_interval, at(2))]
+    assert alone.epoch.agreement.proposal is None
     if heard_by == "gossip":
         alone.hears(sender=2)
     elif heard_by == "an answer":
@@ -269,7 +264,7 @@ def test_the_leave_of_a_voter_is_proposed_once_a_staying_voter_is_heard_from(hea
 
 
 def test_the_demotion_of_a_voter_waits_likewise():
-    alone = member(3)
+    alone = Alone(3)
     alone.hears(0.0, alerts=(Alert(None, replace(alone.member(1), votes=False), Status.UPDATED, ALL),))
     assert alone.epoch.agreement.proposal is None
     alone.hears(0.0, sender=2)
@@ -281,7 +276,7 @@ def test_the_demotion_of_a_voter_waits_likewise():
 
 @pytest.mark.parametrize("noisy", [False, True])
 def test_one_review_answers_for_every_unstable_subject_that_this_member_observes(noisy):
-    alone = member(40)
+    alone = Alone(40)
     reported, *subjects = [number for number in range(1, 40) if 0 < alone.rings(number).bit_count() < 3][:3]
     stranger = next(number for number in range(1, 40) if not alone.rings(number))
     joiner = next(one for one in map(named, range(999)) if at(0) in alone.view.subjects(one.endpoint)[4:])
@@ -298,7 +293,7 @@ def test_one_review_answers_for_every_unstable_subject_that_this_member_observes
 
 
 def test_an_observer_with_a_standing_report_does_not_object_on_its_other_rings():
-    alone = member(5)
+    alone = Alone(5)
     subject = next(number for number in range(1, 5) if 1 < alone.rings(number).bit_count() < 5)
     add_noise(alone)
     alone.epoch.alert(alone.member(subject), Status.DOWN, 1 << alone.rings(subject).bit_length() - 1, 0.0)
@@ -309,7 +304,7 @@ def test_an_observer_with_a_standing_report_does_not_object_on_its_other_rings()
 
 @pytest.mark.parametrize("status", [Status.DOWN, Status.LEAVING])
 def test_a_restarted_member_withdraws_the_failure_reports_of_its_predecessor(status):
-    alone = member()
+    alone = Alone()
     subjects = [number for number in range(1, 10) if alone.rings(number)][:2]
     for number in subjects:
         alone.hears(0.0, alerts=(Alert(at(0), alone.member(number), status, alone.rings(number)),))
@@ -320,31 +315,30 @@ def test_a_restarted_member_withdraws_the_failure_reports_of_its_predecessor(sta
     assert alone.stats["reports_withdrawn"] == len(withdrawn)
 
 
-@pytest.mark.parametrize(("level", "collects"), [(2, False), (3, True)])
-def test_members_of_the_last_release_collect_alerts_along_the_tree(level, collects):
-    alone = member(60, level=level)
+def test_a_large_cluster_collects_alerts_along_the_tree():
+    alone = Alone(60)
     alone.hears(0.0, alerts=(alone.down(3, 1),), collected=True)
-    assert alone.epoch.collecting is collects
+    assert alone.epoch.collecting
 
 
 @pytest.mark.parametrize(("size", "age", "is_prompt"), [(1, 0.0, True), (2, 0.0, False), (2, 5.0, True)])
 def test_a_single_join_waits_for_others_only_just_after_a_view_change(size, age, is_prompt):
-    alone = member(size)
+    alone = Alone(size)
     alone.epoch.alert(named(1), Status.UP, 1, age)
     assert alone.epoch.batch.due == age + (LAN.join_idle_window if is_prompt else LAN.batch_idle_window)
 
 
 @pytest.mark.parametrize("index", [MAX_SWEEPERS - 1, MAX_SWEEPERS, None])
 def test_only_the_voters_that_an_alert_can_name_sweep(index):
-    me = 39 if index is None else member(40, voters=39).view.voters[index].port - at(0).port
-    alone = member(40, voters=39, me=me)
+    me = 39 if index is None else Alone(40, voters=39).view.voters[index].port - at(0).port
+    alone = Alone(40, voters=39, me=me)
     alone.hears(0.0, alerts=(alone.down(me, 1), alone.down((me + 1) % 39, 1)))
     alone.run(2.0)
     assert {to for _, to in alone.probed()} == ({at((me + 1) % 39)} if index == MAX_SWEEPERS - 1 else set())
 
 
 def test_in_a_noisy_network_a_sweep_takes_longer_to_find_a_member_silent():
-    alone = member(10, voters=5)
+    alone = Alone(10, voters=5)
     add_noise(alone)
     alone.hears(0.0, alerts=(alone.down(7, 1),))
     for now, is_reported in ((5.0, False), (10.0, True)):
@@ -353,7 +347,7 @@ def test_in_a_noisy_network_a_sweep_takes_longer_to_find_a_member_silent():
 
 
 def test_a_voter_that_answers_a_probe_is_not_named_as_missing():
-    alone = member(3)
+    alone = Alone(3)
     alone.epoch.alert(alone.member(1), Status.DOWN, 0b111111, 0.0)
     alone.run(LAN.quorum_timeout + 0.9)
     assert at(2) in alone.epoch.missing_voters(LAN.quorum_timeout + 0.9).voters
@@ -362,7 +356,7 @@ def test_a_voter_that_answers_a_probe_is_not_named_as_missing():
 
 
 def test_the_full_state_goes_to_the_voter_that_is_probed():
-    alone = member(10, voters=5, me=9)
+    alone = Alone(10, voters=5, me=9)
     alone.epoch.alert(alone.view.member(alone.view.subjects(at(9))[0]), Status.DOWN, 1, 0.0)
     alone.run(0.9)
     alone.sent.clear()
@@ -373,7 +367,7 @@ def test_the_full_state_goes_to_the_voter_that_is_probed():
 
 @pytest.mark.parametrize("silent", [2, 0], ids=["two subjects", "all subjects"])
 def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(silent):
-    alone = member()
+    alone = Alone()
     subjects, links = [number for number in range(1, 10) if alone.rings(number)], alone.context.delays.links
     links.watch((), list(map(at, subjects)))
     links.minority = 4
@@ -387,7 +381,7 @@ def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(sil
 
 @pytest.mark.parametrize(("case", "waits"), [("silent", True), ("ended", False), ("leaving", False)])
 def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits):
-    alone = member()
+    alone = Alone()
     links = alone.context.delays.links
     links.watch((), [at(1), at(2)])
     for number in (1, 2):
@@ -405,8 +399,7 @@ def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits):
     assert [removal.endpoint for removal in alone.epoch.agreement.proposal.removed] == [at(2)]
 
 
-@pytest.mark.parametrize(("level", "reviews"), [(4, 0), (3, 1)])
-def test_noise_delays_the_expiry_of_a_subject_only_when_all_members_can_object(level, reviews):
-    alone, _ = with_unstable_subject(noisy=True, level=level)
+def test_noise_delays_the_expiry_of_a_subject():
+    alone, _ = with_unstable_subject(noisy=True)
     alone.run(2 * REVIEW + 0.1)
-    assert alone.stats["unstable_subjects_expired"] == reviews
+    assert alone.stats["unstable_subjects_expired"] == 0

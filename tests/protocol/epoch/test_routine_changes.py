@@ -134,9 +134,8 @@ def test_a_voter_stops_waiting_when_another_has_proposed_a_routine_cut(is_routin
     assert alone.epoch.agreement.proposal == (cut if is_routine else None)
 
 
-@pytest.mark.parametrize("options", [{"level": 3}, {"voters": 5, "me": 9}])
-def test_non_voters_and_members_beside_an_older_release_do_not_hurry(options):
-    alone = blocked(**options)
+def test_non_voters_do_not_hurry():
+    alone = blocked(voters=5, me=9)
     alone.hears(0.1, writes=(A,))
     alone.run(0.2 + LAN.batch_max_delay)
     assert not alone.epoch.detector.routine.is_hurried

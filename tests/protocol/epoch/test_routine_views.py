@@ -16,9 +16,9 @@ from rapid.simulation import World
 from tests.support.markers import SLOW
 
 
-def cluster(size, voters, level=None):
+def cluster(size, voters):
     world = World(1, trace_limit=0)
-    members = [world.add(f"m{number}:7400", votes=number < voters, level=level) for number in range(size)]
+    members = [world.add(f"m{number}:7400", votes=number < voters) for number in range(size)]
     world.start()
     world.expect_agreement(60.0)
     world.run(8.0)
@@ -162,8 +162,8 @@ def stuck_joiner(world, members):
     return members[1]
 
 
-def slowest_change(fault, change, level=None):
-    world, members = cluster(5, 5, level)
+def slowest_change(fault, change):
+    world, members = cluster(5, 5)
     member, times = fault(world, members), []
     for _ in range(4):
         world.run(0.6)
@@ -181,7 +181,3 @@ def test_an_unstable_subject_delays_no_write_or_update(fault, change) -> None:
 def test_the_check_finds_writes_that_wait_for_a_joiner(monkeypatch) -> None:
     monkeypatch.setattr(CutDetector, "hurry", lambda detector: None)
     assert slowest_change(stuck_joiner, time_write) > 2.0
-
-
-def test_writes_wait_as_before_among_members_of_an_older_release() -> None:
-    assert 2.0 < slowest_change(stuck_joiner, time_write, level=3) < 10.0
