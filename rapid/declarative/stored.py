@@ -30,7 +30,7 @@ CREATE TABLE IF NOT EXISTS placed_moves (
     reason TEXT NOT NULL      -- empty if it was not found in time
 )
 """,
-    # a table of its own, because members of earlier releases insert into the others by position
+    # a table of its own, so that the stored tables keep their columns
     "CREATE TABLE IF NOT EXISTS placed_format (version INTEGER PRIMARY KEY)",
 )
 

@@ -40,7 +40,7 @@ class NodeOptions:
     witness_is_current: bool = False
     """Whether the witness has no cache, so that a listed replica that is silent probably runs."""
     level: int = PROTOCOL_LEVEL
-    """The protocol level to speak; a lower one simulates an older version."""
+    """The protocol level that the process claims."""
     tick_origin: float | None = None
     """An instant that all members know, such as the wall clock's zero, on this node's clock. Probes are
     aligned to it, which saves wake-ups. A wrong value costs only that saving."""

@@ -184,4 +184,4 @@ def at(number: int) -> Endpoint:
 
 
 def member(number: int) -> Member:
-    return Member(at(number), id_of(number))
+    return Member(at(number), id_of(number, durable=True))

@@ -208,9 +208,9 @@ def test_where_many_vote_the_observers_report_updates() -> None:
     assert detector.problem(alert) == "not_an_observer"
 
 
-def test_an_update_that_changes_nothing_is_not_valid() -> None:
+def test_an_update_that_changes_nothing_is_valid_but_not_that_of_another_process() -> None:
     detector = CutDetector(VIEW, H, L)
-    assert detector.problem(Alert(None, member(3), Status.UPDATED, ALL)) == "update_without_change"
+    assert detector.problem(Alert(None, member(3), Status.UPDATED, ALL)) is None
     other = replace(member(3, role="new"), node_id=id_of("n"))
     assert detector.problem(Alert(None, other, Status.UPDATED, ALL)) == "about_non_member"
 

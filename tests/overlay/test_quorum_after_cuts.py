@@ -13,7 +13,6 @@ from tests.protocol.clusters.test_seats import cluster, voter, without
 
 A, B, C, D = map(voter, range(4))
 WORKER = voter(5, votes=False)
-OLD = voter(6, level=3, votes=False)
 
 
 def leaves(*members):
@@ -44,10 +43,9 @@ def test_a_voter_departs_by_leaving_or_by_giving_up_its_vote(cut, departs):
         (cluster(A, B, C), leaves(A), None),
         (cluster(A, B, seats=[C]), without(A), None),
         (cluster(A, B, seats=[C]), leaves(A, B), None),
-        (cluster(A, B, OLD, seats=[C]), leaves(A), None),
         (cluster(A, B, C), Cut.of((*leaves(A).removed, *without(B).removed)), without(B)),
     ],
-    ids=["one seat", "two seats", "a successor", "no seat", "a failure", "all leave", "0.2.0", "a new seat"],
+    ids=["one seat", "two seats", "a successor", "no seat", "a failure", "all leave", "a new seat"],
 )
 def test_a_departure_releases_seats_until_the_live_voters_are_a_majority(before, cut, amended):
     assert with_quorum(before, cut) == (amended or cut)
@@ -65,22 +63,20 @@ def test_a_released_seat_is_no_voter_and_no_member_is_lost():
 
 
 @pytest.mark.parametrize(
-    ("others", "cut", "alert", "applies"),
+    ("cut", "alert", "applies"),
     [
-        ((), leaves(C), (C, Status.LEAVING), True),
-        ((), without(C), (C, Status.DOWN), False),
-        ((OLD,), leaves(C), (C, Status.LEAVING), False),
+        (leaves(C), (C, Status.LEAVING), True),
+        (without(C), (C, Status.DOWN), False),
         (
-            (),
             Cut.of([Removal(C.endpoint, D.node_id, True)]),
             (replace(C, node_id=D.node_id), Status.LEAVING),
             False,
         ),
     ],
-    ids=["a release", "a second failure", "0.2.0", "another process"],
+    ids=["a release", "a second failure", "another process"],
 )
-def test_only_a_release_removes_a_seat_and_only_when_all_members_know_releases(others, cut, alert, applies):
-    view = cluster(A, B, *others, seats=[C])
+def test_only_a_release_removes_a_seat(cut, alert, applies):
+    view = cluster(A, B, seats=[C])
     assert (view.problem(cut) is None) is applies
     assert (CutDetector(view, 9, 3).problem(Alert(A.endpoint, *alert, 1)) is None) is applies
 

@@ -19,9 +19,7 @@ def test_a_process_founds_exactly_when_the_manual_says():
     reached = set()
     for facts in map(ProcessFacts._make, product((False, True), repeat=len(ProcessFacts._fields))):
         if facts.is_electing:
-            is_chosen = (
-                facts.is_seed and facts.is_elected and not (facts.may_miss_older or facts.may_miss_seedless)
-            )
+            is_chosen = facts.is_seed and facts.is_elected and not facts.may_miss_seedless
         else:
             is_chosen = facts.is_first_seed or (facts.knows_of_end and facts.is_first_running_seed)
         founds = (

@@ -102,7 +102,7 @@ class _Entry:
             log.report(logging.WARNING, "a malformed file is skipped", path=str(self._path), reason=reason)
 
     def is_stale(self) -> bool:
-        """Return whether the member's heartbeat has stopped. Always False for 0.3.0, which has none."""
+        """Return whether the member's heartbeat has stopped. A file without one is never stale."""
         return "beats" in self.fields and self.file.stat().st_mtime < wall_clock_ns() / 1e9 - STALE_AFTER
 
     def seed(self) -> Endpoint | None:

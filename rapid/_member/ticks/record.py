@@ -13,8 +13,7 @@ from rapid.views.view import View
 PREFIX = "schedule/"
 """Precedes a schedule's name in the names of its record and of its singleton."""
 VERSION = 2
-"""The version of the record's format. Version 1, of release 0.2.0, has the first three fields. That release
-ignores and drops the others."""
+"""The version of the record's format. Version 1 has only the first three fields."""
 SPANS = 4
 """The most time spans in a record. Beyond that, the two closest spans are merged."""
 UNKNOWN_SPAN = 3600 * SECOND

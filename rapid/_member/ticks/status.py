@@ -18,8 +18,8 @@ class ScheduleStatus:
     name: str
     """The name of the schedule."""
     rule: str | None
-    """The period, or the cron expression and its time zone. None after a reset or a write by version
-    0.2.0."""
+    """The period, or the cron expression and its time zone. None if the record has no rule, as after a
+    reset."""
     job: str | None
     """The module and the name of the function. None whenever ``rule`` is None."""
     done_until: datetime | None

@@ -12,7 +12,7 @@ from rapid.detection.monitor import Monitor
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.levels import level_conflict
+from rapid.overlay.levels import explain_outdated, is_outdated
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.admission import replies
 from rapid.protocol.admission.bulk_join import BulkJoin
@@ -192,13 +192,11 @@ class JoinHandler:
             detail = MISMATCH.format(name, theirs, ours)
             self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, detail, request.attempt)
             return
-        if (conflict := level_conflict(view, Member(request.sender, request.node_id))) is not None:
-            self._outbox.reject("join_with_other_level", request.sender)
-            self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, conflict, request.attempt)
-            return
-        held = view.member(request.sender)
-        if view.takes_part(Member(request.sender, request.node_id)):
+        joiner, held = Member(request.sender, request.node_id), view.member(request.sender)
+        if view.takes_part(joiner):
             self._outbox.answer(token, request.sender, self._snapshot(view))
+        elif is_outdated(joiner):
+            self._refuse_outdated(token, joiner, request.attempt)
         elif held is None:
             epoch.batch.expect_more(now)
             self.bulk.on_asked(request, token, now)
@@ -246,9 +244,8 @@ class JoinHandler:
         elif stale:
             # the relay will see the new epoch and refer the joiner
             self._outbox.stats["late_observe_requests"] += 1
-        elif (conflict := level_conflict(view, joiner)) is not None:
-            self._outbox.reject("join_with_other_level", joiner.endpoint)
-            self._refuse(token, joiner.endpoint, JoinStatus.INCOMPATIBLE, conflict)
+        elif is_outdated(joiner):
+            self._refuse_outdated(token, joiner)
         elif request.relay:
             if not self.bulk.enlist(request, token, now):
                 self._relay_request(request, token, now)
@@ -383,6 +380,10 @@ class JoinHandler:
     def _safe_to_join(self, joiner: Endpoint, attempt: int = 0) -> JoinReply:
         assert self._epoch is not None, "only a member names observers"
         return replies.safe_to_join(self._context, self._epoch, joiner, self.bulk.size, attempt)
+
+    def _refuse_outdated(self, token: Hashable | None, joiner: Member, attempt: int = 0) -> None:
+        self._outbox.reject("join_with_other_level", joiner.endpoint)
+        self._refuse(token, joiner.endpoint, JoinStatus.INCOMPATIBLE, explain_outdated(joiner), attempt)
 
     def _refuse_unreached(
         self, token: Hashable | None, joiner: Endpoint, reason: AlertReason, observer: Endpoint

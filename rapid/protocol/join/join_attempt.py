@@ -6,7 +6,8 @@ from collections.abc import Container, Sequence
 from dataclasses import replace
 from math import inf
 
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.levels import explain_outdated, is_outdated
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId, may_resume
 from rapid.protocol.context import Context
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.join.bootstrap_election import BootstrapElection
@@ -372,6 +373,10 @@ class JoinAttempt:
         if reply.referral and self._target is None and self._pacing.try_referral(self._asking, reply, now):
             self._ask_first(reply.referral, now)
         elif reply.status in ADMITTING and reply.cluster_id:
+            # a member with a state file may have been upgraded since it drew its node id
+            seed = reply.node_id and Member(reply.sender, reply.node_id)
+            if seed and is_outdated(seed) and not may_resume(seed):
+                return self._on_refusal(reply.sender, explain_outdated(seed), asked, now)
             if self._is_behind(reply) or self._try_postpone(asked, reply.cluster_id):
                 self._ask_next_now(now)
             else:

@@ -118,7 +118,7 @@ def test_a_relay_that_is_the_first_observer_sends_the_view() -> None:
 def test_the_first_observer_sends_an_admitted_joiner_the_view() -> None:
     observer = Observer(30)
     first = observer.joiner(first=True)
-    second = observer.joiner(first=True, after=int.from_bytes(first.node_id, "big"))
+    second = observer.joiner(first=True, after=int.from_bytes(first.node_id[:10]))
     later = observer.joiner()
     observer.observe(first)
     observer.observe(second, token=None)

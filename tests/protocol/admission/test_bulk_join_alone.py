@@ -19,13 +19,12 @@ from rapid.protocol.messages import Joiners, JoinReply, JoinStatus, ObserveReque
 from rapid.protocol.outputs import Reply, Send
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
-from tests.support.node_ids import id_of
 
 from .joiners import joiner, request
 
 ME, CLUSTER = Endpoint("seed", 1), ClusterId(b"c" * 16)
 FIRST, LAST = (Member(Endpoint(host, 1), NodeId.draw(Random(host))) for host in "za")  # in ring order
-OLD = Member(Endpoint("old", 1), id_of(0))
+OLD = Member(Endpoint("old", 1), NodeId.draw(Random(0), level=8))
 MANY = CROWD + 1
 
 
@@ -114,8 +113,7 @@ def test_few_joiners_take_the_way_of_the_paper():
     assert (process.bulk.size, process.enlist(joiner(0)), process.bulk.due) == (0, False, inf)
 
 
-def test_a_cluster_with_an_older_member_or_without_a_quorum_has_no_crowd():
-    assert Process(OLD, crowd=MANY).bulk.size == 0
+def test_a_cluster_without_a_quorum_has_no_crowd():
     process = Process(LAST, crowd=MANY)
     assert process.bulk.size == MANY
     process.epoch.quorum_lost = True
@@ -214,13 +212,6 @@ def test_the_collector_waits_for_announced_joiners_and_admits_only_verified_ones
     process.tell(LAST, 51, now=1.35)
     process.run()
     assert [joiners for joiners, _ in process.admitted] == [[joiner(50), joiner(51)]]
-
-
-def test_a_cluster_with_an_older_member_ignores_reported_joiners():
-    process = Process(FIRST, OLD)
-    process.tell(FIRST, 50)
-    process.run()
-    assert (process.sent(Joiners), process.admitted) == ([], [])
 
 
 def test_a_reported_joiner_at_the_address_of_a_member_is_not_admitted():
@@ -364,9 +355,7 @@ def test_a_seed_without_a_cluster_names_none():
     assert process.sent(JoinReply) == [Reply("many", reply)]
 
 
-@pytest.mark.parametrize(
-    "change", [{"node_id": OLD.node_id}, {"k": 5}, {"expected_cluster_id": ClusterId(bytes(16))}]
-)
+@pytest.mark.parametrize("change", [{"k": 5}, {"expected_cluster_id": ClusterId(bytes(16))}])
 def test_a_joining_seed_turns_away_what_it_cannot_take_along(change):
     process = Process(crowd=MANY)
     assert not process.bulk.keep_waiting(replace(request(90), **change), "token", process.follow())

@@ -13,7 +13,7 @@ import pytest
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.levels import level_conflict
+from rapid.overlay.levels import explain_outdated
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.admission.join_handler import MAX_VERSIONS_AHEAD
@@ -96,8 +96,7 @@ def test_a_joiner_may_name_this_cluster_or_one_that_it_has_replaced(expected: Cl
 def test_a_process_of_an_old_version_is_refused() -> None:
     observer = Observer()
     old = Member(JOINER.endpoint, NodeId.draw(Random(1), level=8))
-    detail = level_conflict(observer.view, old)
-    assert detail is not None
+    detail = explain_outdated(old)
     rejected = Notify(Rejected("join_with_other_level", old.endpoint))
     observer.ask(old)
     refused = observer.refusal(JoinStatus.INCOMPATIBLE, detail, attempt=7)

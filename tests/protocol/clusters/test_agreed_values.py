@@ -9,7 +9,6 @@ import pytest
 from rapid.errors import ConfigurationError
 from rapid.overlay.agreed_values import DELETION, NAMES_LIMIT, TOTAL_LIMIT, VALUE_LIMIT, AgreedValues, Value
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.proto.codec import encode
 from rapid.settings import Settings
 from rapid.simulation import World
@@ -64,6 +63,7 @@ def test_a_value_is_deleted_and_written_again():
     world, members = cluster()
     value = write(world, members[0], "a", b"1")
     world.run(1.0)
+    world.call(world.live[0], lambda node, now: node.withdraw_write(value))
     deletion = Value("a", 2, b"", DELETION)
     assert world.newest.problem(Cut.of(writes=[deletion])) is None
     world.call(world.live[0], lambda node, now: node.write(deletion, value, now))
@@ -94,6 +94,7 @@ def test_a_withdrawn_write_is_not_offered():
 
 def test_a_value_outlives_its_writer_and_only_a_joiner_is_sent_it_again():
     world, members = cluster()
+    world.run(5.0)
     data = Random(1).randbytes(VALUE_LIMIT)
     value = write(world, members[1], "plan", data)
     world.run(5.0)
@@ -147,15 +148,12 @@ def test_constant_writes_delay_neither_removals_nor_joins():
     assert world.newest.values.get("a").revision > 1
 
 
-def test_a_cut_with_a_stale_write_or_an_older_joiner_is_refused():
+def test_a_cut_with_a_stale_write_is_refused():
     world, _ = cluster()
     first = Value("a", 1, b"1")
-    old = Member(Endpoint("old", 1), NodeId.draw(Random(1), 2))
     written = world.newest.apply(Cut.of(writes=[first]))
     for parent, cut in (
         (written, Cut.of(writes=[Value("a", 1, b"2")])),
-        (written, Cut.of(joined=[old])),
-        (world.newest, Cut.of(joined=[old], writes=[first])),
         (world.newest, Cut.of(writes=[first, Value("a", 1, b"2")])),
     ):
         with pytest.raises(ConfigurationError):

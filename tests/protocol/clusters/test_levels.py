@@ -1,36 +1,62 @@
-"""Processes of two versions in one cluster: what is new is used once all members speak it."""
+"""Processes of a lower protocol level stay out of a cluster, and their state files still resume it."""
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from random import Random
 
 import pytest
 
-from rapid.errors import StateError
-from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import PACKED_OFFERS, PROTOCOL_LEVEL, NodeId
-from rapid.protocol.outputs import JoinFailed
+from rapid.overlay import levels
+from rapid.overlay.member import PROTOCOL_LEVEL, NodeId
+from rapid.protocol.outputs import Evicted, Installed, JoinFailed
 from rapid.simulation import World
+from rapid.simulation.random_worlds.exclusive_work import NAMES, ExclusiveWork
+
+ADVICE = "upgrade through 0.12.0"
+each_old_level = pytest.mark.parametrize("level", [2, 3, 8])
 
 
-def view(world: World, address: str) -> Configuration:
-    found = world.view_of(address)
-    assert found is not None
-    return found
+@contextmanager
+def as_an_old_release():
+    """Let simulated processes of any level share a cluster."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(levels, "LOWEST_LEVEL", 1)
+        yield
 
 
-def cluster(*levels: int) -> World:
-    world = World(len(levels))
-    for number, level in enumerate(levels):
-        world.add(f"m{number}:7400", level=level)
-    world.start()
-    world.expect_agreement(20.0)
-    world.run(5.0)
-    return world
+def form(size=3, **options):
+    world = World(1)
+    hosts = [f"m{number}:7400" for number in range(size)]
+    for host in hosts:
+        world.add(host, seeds=hosts, **options)
+    work = ExclusiveWork(world, Random(1), share=1.0)
+    with as_an_old_release():
+        world.start()
+        world.expect_agreement(20.0)
+        world.run(5.0)
+    return world, hosts, work
+
+
+def upgrade(world, hosts):
+    for host in world.hosts:
+        if str(host.endpoint) in hosts:
+            del host.options["level"]
+    world.start(hosts)
+
+
+def list_events(world, host, kind):
+    return [event for _, event in world.processes_of(host)[-1].events if isinstance(event, kind)]
+
+
+def expect_work(world, work, size):
+    world.expect_agreement(60.0)
+    assert world.run_until(lambda: len(work.workers()) == len(NAMES), 60.0)
+    assert (world.newest.size, world.newest.level) == (size, PROTOCOL_LEVEL)
 
 
 @pytest.mark.parametrize("level", [1, PROTOCOL_LEVEL])
-def test_a_node_id_has_the_level_of_its_process(level: int) -> None:
+def test_a_node_id_has_the_level_of_its_process(level):
     rng = Random(level)
     node_id = NodeId.draw(rng, level)
     assert node_id.level == level
@@ -38,103 +64,94 @@ def test_a_node_id_has_the_level_of_its_process(level: int) -> None:
     assert node_id.successor(rng) != node_id
 
 
-def test_the_level_of_a_view_is_the_least_of_its_members() -> None:
-    assert view(cluster(2, 1, 2), "m0:7400").level == 1
-    assert view(cluster(2, 2, 2), "m0:7400").level == 2
-
-
-def test_an_update_waits_for_the_last_member_of_an_older_version() -> None:
-    world = cluster(2, 1, 2)
-    with pytest.raises(StateError, match="level 1"):
-        world.update("m0:7400", metadata={"role": "new"})
-    world.leave("m1:7400")
-    world.run(5.0)
-    world.update("m0:7400", metadata={"role": "new"})
-    world.run(3.0)
-    member = view(world, "m2:7400").member(world.hosts[0].endpoint)
-    assert member is not None
-    assert member.metadata == {"role": "new"}
-
-
-def test_a_process_without_a_vote_does_not_join_members_of_an_older_version() -> None:
-    world = cluster(2, 1, 2)
-    joiner = world.add("late:1", votes=False)
-    world.start([joiner])
-    world.run(40.0)
-    failed = [event for _, event in world.hosts[-1].processes[0].events if isinstance(event, JoinFailed)]
-    assert len(failed) == 1
-    assert "install a newer version" in failed[0].reason
-    assert view(world, "m0:7400").size == 3
-
-
-def test_an_older_version_does_not_join_a_cluster_with_members_that_do_not_vote() -> None:
-    world = cluster(2, 2, 2)
-    world.start([world.add("worker:1", votes=False)])
-    world.expect_agreement(10.0)
-    world.start([world.add("old:1", level=1)])
-    world.run(40.0)
-    failed = [event for _, event in world.hosts[-1].processes[0].events if isinstance(event, JoinFailed)]
-    assert len(failed) == 1
-    assert "install a newer version" in failed[0].reason
-    assert view(world, "m0:7400").size == 4
-
-
-@pytest.mark.parametrize("seed", range(10))
-def test_an_older_version_and_a_process_without_a_vote_that_join_at_once_never_meet(seed: int) -> None:
-    world = World(seed)
-    world.add_members(3)
-    world.start()
-    world.expect_agreement(20.0)
-    world.start([world.add("old:1", level=1), world.add("worker:1", votes=False)], over=0.1)
-    for _ in range(400):
-        world.run(0.1)
-        mine = view(world, "m0:7400")
-        assert mine.all_vote or mine.level >= 2
-    assert view(world, "m0:7400").size == 4
-
-
-def test_a_rolling_upgrade_needs_no_second_cluster() -> None:
-    world = cluster(1, 1, 1, 1, 1)
-    cluster_id = view(world, "m0:7400").cluster_id
-    for number in range(5):
-        old = f"m{number}:7400"
-        world.leave(old)
-        world.run(3.0)
-        others = [f"m{other}:7400" for other in range(5) if other != number]
-        world.start(
-            [world.add(f"new{number}:1", seeds=others[number:] + others[:number] + ["new0:1"][:number])]
-        )
-        world.expect_agreement(20.0)
-    mine = view(world, "new0:1")
-    assert (mine.cluster_id, mine.size, mine.level) == (cluster_id, 5, PROTOCOL_LEVEL)
-    world.update("new3:1", votes=False)
-    world.run(3.0)
-    assert view(world, "new0:1").voter_count == 4
-
-
-PACKED = {PACKED_OFFERS: "x" * 20_000}
-
-
-def test_packed_offers_wait_for_the_last_member_that_cannot_read_them() -> None:
-    world = cluster(4, 3, 4)
-    world.update("m0:7400", metadata=PACKED)
-    world.run(5.0)
-    assert not view(world, "m2:7400").has_packed_offers
-    world.leave("m1:7400")
+@pytest.mark.parametrize("level", [1, 8])
+@pytest.mark.parametrize("others", [0, 40], ids=["alone", "in a crowd"])
+def test_an_older_joiner_is_refused_with_advice(level, others):
+    world, hosts, _ = form()
+    crowd = [world.add(f"new{number}:1", votes=False) for number in range(others)]
+    world.start([*crowd, old := world.add("old:1", level=level)])
     world.run(10.0)
-    assert view(world, "m2:7400").has_packed_offers
+    [failed] = list_events(world, old, JoinFailed)
+    assert f"old:1 speaks level {level} of the protocol; {ADVICE}" in failed.reason
+    assert not any(old in event.configuration for event in list_events(world, hosts[0], Installed))
+    assert world.newest.size == 3 + others
 
 
-@pytest.mark.parametrize("head_start", [-0.1, -0.05, 0.0, 0.05, 3.0])
-def test_no_view_has_packed_offers_and_a_member_that_cannot_read_them(head_start: float) -> None:
-    world = cluster(4, 4, 4)
-    world.after(0.1, lambda: world.update("m0:7400", metadata=PACKED))
-    world.after(0.1 + head_start, lambda: world.start([world.add("old:1", level=3)]))
-    world.run(40.0)
-    last = view(world, "m1:7400")
-    assert last.has_packed_offers is (last.level == 4)
-    if head_start > 1:
-        [failed] = [
-            event for _, event in world.hosts[-1].processes[0].events if isinstance(event, JoinFailed)
-        ]
-        assert "very many" in failed.reason
+def test_a_join_through_an_older_seed_fails_with_the_same_advice():
+    world, hosts, _ = form(level=8)
+    version = world.newest.version
+    world.start(new := world.add("new:1", seeds=hosts))
+    world.run(5.0)
+    [failed] = list_events(world, new, JoinFailed)
+    assert f"speaks level 8 of the protocol; {ADVICE}" in failed.reason
+    assert world.newest.version == version
+
+
+def test_a_member_gets_no_lease_beside_older_members_and_names_them():
+    world, hosts, work = form(level=8, durable=True)
+    world.start(new := world.add("new:1", seeds=hosts))
+    world.expect_agreement(20.0)
+    world.run(20.0)
+    assert not work.workers()
+    process = world.processes_of(new)[-1]
+    obstacle = process.node.work_obstacle(process.clock(world.now))
+    assert all(part in obstacle for part in (*hosts, f"is below 9; {ADVICE}"))
+    for host in hosts:
+        world.crash(host)
+        upgrade(world, [host])
+        world.run(5.0)
+    expect_work(world, work, 4)
+    assert process.node.work_obstacle(process.clock(world.now)) is None
+
+
+@each_old_level
+@pytest.mark.parametrize("returning", [3, 2])
+def test_old_state_files_resume_their_cluster(level, returning):
+    world, hosts, work = form(level=level, durable=True)
+    before = world.newest
+    world.crash(hosts)
+    upgrade(world, hosts[:returning])
+    expect_work(world, work, returning)
+    assert world.newest.cluster_id == before.cluster_id
+    assert all(before.includes(member) for member in world.newest.members)
+    upgrade(world, hosts[returning:])
+    world.start(world.add("new:1", seeds=hosts))
+    expect_work(world, work, 4)
+
+
+def test_a_seat_is_taken_again_only_after_the_upgrade():
+    world, hosts, work = form(level=8, durable=True)
+    world.crash(hosts)
+    upgrade(world, hosts[:2])
+    expect_work(world, work, 2)
+    [seat] = world.newest.seats
+    world.start(hosts[2])
+    world.run(30.0)
+    assert (world.newest.seats, world.newest.level) == ((seat,), PROTOCOL_LEVEL)
+    world.crash(hosts[2])
+    upgrade(world, hosts[2:])
+    expect_work(world, work, 3)
+    assert world.newest.includes(seat)
+
+
+@each_old_level
+@pytest.mark.parametrize("stage", ["never joined", "was evicted"])
+def test_a_state_file_outside_a_cluster_gets_a_new_node_id(level, stage):
+    world, hosts, work = form()
+    old = world.add("old:1", seeds=hosts, level=level, durable=True, votes=False)
+    with as_an_old_release():
+        if stage == "was evicted":
+            world.start(old)
+            world.expect_agreement(20.0)
+            world.pause(old, 40.0)
+            assert world.run_until(lambda: list_events(world, old, Evicted), 60.0)
+        else:
+            world.start(old)
+        world.isolate(old)
+        world.run(1.0)
+        world.crash(old)
+    world.heal()
+    assert world.hosts[-1].disk.member.node_id.level == level
+    upgrade(world, ["old:1"])
+    expect_work(world, work, 4)
+    assert world.newest.member(old).node_id.level == PROTOCOL_LEVEL

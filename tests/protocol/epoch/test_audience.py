@@ -122,11 +122,9 @@ def test_the_voters_notify_the_others_when_all_of_them_go() -> None:
     assert {at(number) for number in range(2, 6)} <= told
 
 
-def large(size: int, *, old: bool = False) -> Configuration:
-    """Three vote. With ``old``, the last member is of the first release."""
+def large(size: int) -> Configuration:
+    """Three vote."""
     each = [Member(at(number), NodeId.draw(Random(number)), votes=number < 3) for number in range(size)]
-    if old:
-        each[-1] = Member(at(size - 1), id_of(0), votes=False)
     return Configuration.of(ClusterId(b"c" * 16), 1, each, 10)
 
 
@@ -142,9 +140,8 @@ def test_in_a_large_cluster_each_member_notifies_some_of_its_subjects() -> None:
     assert set().union(*told.values()) == set(view.endpoints) - {at(20), *view.voters}
 
 
-@pytest.mark.parametrize("view", [large(NOTIFIED_BY_VOTERS), large(NOTIFIED_BY_VOTERS + 1, old=True)])
-def test_only_voters_notify_in_a_smaller_cluster_or_beside_an_older_member(view: Configuration) -> None:
-    assert notified(view, Cut.of(), at(9)) == []
+def test_only_voters_notify_in_a_smaller_cluster() -> None:
+    assert notified(large(NOTIFIED_BY_VOTERS), Cut.of(), at(9)) == []
 
 
 # -- wishes

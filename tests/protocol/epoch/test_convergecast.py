@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 from math import inf
 from random import Random
 
@@ -163,6 +164,10 @@ def leaving(endpoint):
     return Alert(None, VIEW.member(endpoint), Status.LEAVING, ALL_RINGS)
 
 
+def updating(endpoint):
+    return Alert(None, replace(VIEW.member(endpoint), metadata={"ready": "yes"}), Status.UPDATED, ALL_RINGS)
+
+
 def removal(endpoint):
     return Cut.of(removed=[Removal(endpoint, VIEW.member(endpoint).node_id, left=False)])
 
@@ -284,10 +289,9 @@ def proposed_at(root, arrivals):
     return next(at for at, _, batch in sent + root.run(2.0) if batch.proposals)
 
 
-@pytest.mark.usefixtures("observers_report_requests")
-def test_the_root_proposes_a_single_planned_change_at_once():
+def test_the_root_proposes_a_single_planned_change_after_a_short_wait():
     root = Proband(ROOT)
-    assert proposed_at(root, [(1.0, leaving(root.others[0]))]) == 1.0
+    assert proposed_at(root, [(1.0, updating(root.others[0]))]) == 1.0 + Settings.lan().join_idle_window
 
 
 def test_the_root_waits_for_further_failures():
@@ -317,10 +321,9 @@ def test_a_stream_of_alerts_delays_the_root_for_one_batch_at_most():
     assert proposed_at(root, arrivals) == 1.5
 
 
-@pytest.mark.usefixtures("observers_report_requests")
 def test_the_first_coordinator_leaves_time_for_the_flood_before_a_classic_round():
     settings, root = Settings.lan(), Proband(ROOT)
-    root.receive(1.0, alerts=(leaving(root.others[0]),))
+    root.receive(1.0, alerts=(updating(root.others[0]),))
     sent = [(now, batch) for now, _, batch in root.run(10.0) if isinstance(batch, GossipBatch)]
     flooded = min(now for now, batch in sent if not batch.collected)
     prepared = min(now for now, batch in sent if batch.prepares)

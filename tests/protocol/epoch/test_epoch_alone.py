@@ -582,13 +582,16 @@ def test_a_crowd_is_reported_in_steps_and_sent_in_one_batch(size: int) -> None:
     alone = Alone(size)
     crowd = [named(100 + number) for number in range(2 * module.AT_ONCE + 1)]
     alone.epoch.admit(crowd, 1.0)
-    assert (len(alone.epoch.gossip.alerts), alone.epoch.due) == (module.AT_ONCE, 1.0 + module.PAUSE)
+    assert (len({alert.subject for alert in alone.alerted}), alone.epoch.due) == (
+        module.AT_ONCE,
+        1.0 + module.PAUSE,
+    )
     assert alone.epoch.agreement.proposal is None
     alone.run(1.01)
-    alerts = [Alert(at(0) if size == 1 else None, joiner, Status.UP, ALL) for joiner in crowd]
-    assert alone.epoch.gossip.alerts == alerts
-    assert alone.epoch.agreement.proposal == Cut.of((), crowd)
-    assert [batch.alerts for batch in alone.received_by(at(1))[:1]] == [tuple(alerts)] * (size > 1)
+    assert {alert.subject for alert in alone.alerted} == set(crowd)
+    assert alone.epoch.agreement.proposal == (cut := Cut.of((), crowd))
+    sent = [(batch.alerts, batch.proposals) for batch in alone.received_by(at(1))[:1]]
+    assert sent == [((), (cut,))] * (size > 1)
 
 
 def test_the_counters_of_inferred_reports_and_expired_joiners_add_up() -> None:

@@ -15,7 +15,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.detection.delays import Delays
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
-from rapid.overlay.member import ClusterId, Endpoint, Member
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.epoch.gossip import COMPACTION, QUICK_BATCHES, Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
 from rapid.settings import Settings
@@ -24,12 +24,12 @@ from tests.support.node_ids import id_of
 
 CLUSTER = ClusterId(b"c" * 16)
 DIGEST = CutDigest(b"d" * 16)
-JOINER = Member(at(9), id_of("j"))
-VICTIM = Member(at(3), id_of("v"))
+JOINER = Member(at(9), NodeId(b"j" * 16))
+VICTIM = Member(at(3), NodeId(b"v" * 16))
 FACTS: list[GossipEntry] = [
     Alert(at(1), JOINER, Status.UP, 0b101),
     Alert(at(1), JOINER, Status.UP, 0b010),
-    Alert(at(2), Member(at(3), id_of("m")), Status.LEAVING, 1),
+    Alert(at(2), Member(at(3), NodeId(b"m" * 16)), Status.LEAVING, 1),
     Cut.of((), [JOINER]),
     Vote(FAST, DIGEST, 0b0110),
     Prepare(Rank(2, 1)),

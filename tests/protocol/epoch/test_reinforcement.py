@@ -26,7 +26,7 @@ ALL = (1 << LAN.k) - 1
 class Watched:
     """Ten members, and what one of them does about those that are unstable."""
 
-    def __init__(self, is_noisy=None, size: int = 10) -> None:
+    def __init__(self, is_noisy=lambda *_: 0.0, size: int = 10) -> None:
         self.view = configuration(size)
         self.detector = CutDetector(self.view, LAN.h, LAN.l)
         self.stats = Counter[str]()
@@ -240,12 +240,6 @@ def test_in_noise_members_that_refuse_connections_expire_soon_after_the_last_ref
     assert watched.reinforcement.due == 1.0 + TIMEOUT
 
 
-def test_among_older_releases_a_refusal_shortens_no_wait() -> None:
-    watched = Watched()
-    watched.reinforcement.on_refusal(1.0)
-    assert watched.reinforcement.due == inf
-
-
 def test_a_review_asks_for_the_noise_since_the_subject_became_unstable() -> None:
     asked = []
     watched = Watched(lambda *arguments: asked.append(arguments))
@@ -259,7 +253,11 @@ def test_a_review_asks_for_the_noise_since_the_subject_became_unstable() -> None
 def test_a_review_waits_for_the_overload_of_the_moment():
     watched = Watched()
     watched.reinforcement = Reinforcement(
-        watched.detector, TIMEOUT, watched.stats, patience=lambda now: 2 if now < TIMEOUT else 4
+        watched.detector,
+        TIMEOUT,
+        watched.stats,
+        lambda *_: 0.0,
+        patience=lambda now: 2 if now < TIMEOUT else 4,
     )
     watched.report(1, ALL >> 5, Status.UP)
     watched.reinforcement.watch(0.0)

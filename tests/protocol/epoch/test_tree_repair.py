@@ -14,6 +14,7 @@ from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.epoch import convergecast, inquiry
 from rapid.protocol.epoch.convergecast import find_parent
 from rapid.protocol.outputs import Flooded
+from rapid.settings import Settings
 from tests.detection.monitor_harness import queue_up
 from tests.protocol.epoch.test_convergecast import (
     ALL_RINGS,
@@ -22,8 +23,8 @@ from tests.protocol.epoch.test_convergecast import (
     VIEW,
     Proband,
     down,
-    leaving,
     removal,
+    updating,
 )
 from tests.virtual.availability import tree
 
@@ -91,14 +92,13 @@ def test_the_observers_of_a_reported_observer_watch_the_root_in_its_place(is_tol
     assert member.floods_at(10.0) == (told[-1][0] + 1.0 if is_told else 2.0)
 
 
-@pytest.mark.usefixtures("observers_report_requests")
 def test_the_root_waits_while_votes_arrive_and_tells_its_observers():
     root = Proband(ROOT)
-    root.receive(1.0, alerts=(leaving(root.others[0]),))
+    root.receive(1.0 - Settings.lan().join_idle_window, alerts=(updating(root.others[0]),))
     sent = root.run(2.5)
     root.receive(2.5, votes=(Vote(FAST, root.epoch.agreement.proposal.digest, 2),))
     sent += root.run(4.4)
-    told = {(at, to) for at, to, batch in sent if batch.collected and not batch.alerts}
+    told = {(at, to) for at, to, batch in sent if batch.collected and not (batch.alerts or batch.proposals)}
     assert told == {(half / 2, observer) for half in range(3, 9) for observer in VIEW.observers(ROOT)}
     assert root.floods_at(5.0) == 4.5
     assert root.events == [Flooded("missing_votes", VIEW.version)]
@@ -172,11 +172,10 @@ def test_lag_puts_off_a_detour_but_not_the_sign_of_life(me, repairs):
     assert bool(member.run(2.1)) is repairs
 
 
-@pytest.mark.usefixtures("observers_report_requests")
-def test_the_root_waits_for_further_leaves_if_several_arrive():
+def test_the_root_waits_for_further_requests_if_several_arrive():
     root = Proband(ROOT)
-    root.receive(1.0, alerts=tuple(map(leaving, root.others[:2])))
-    root.receive(1.05, alerts=(leaving(root.others[2]),))
+    root.receive(1.0, alerts=tuple(map(updating, root.others[:2])))
+    root.receive(1.05, alerts=(updating(root.others[2]),))
     root.run(1.2)
     assert root.epoch.agreement.proposal.size == 3
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rapid.overlay.member import Endpoint, NodeId
+from rapid.overlay.member import Endpoint
 from rapid.protocol.join.bootstrap_election import SEEN_LIMIT, BootstrapElection
 from rapid.protocol.join.contacts import CLUSTER_MEMORY
 from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus
@@ -189,10 +189,6 @@ def test_a_process_is_not_a_candidate_while_a_lower_seed_asks_it() -> None:
         joiner.joining.on_requested(JoinRequest(at(0), id_of("s"), 1, 10, 9, 3), joiner.now)
         joiner.run(1.0)
     assert not any(request.candidate for request in joiner.join_requests)
-    joiner.run(2 * PATIENCE)
-    assert not joiner.join_requests[-1].candidate, "an old release may found a cluster without asking"
-    answer = joiner.seeds[at(0)]
-    joiner.seeds[at(0)] = lambda request: replace(answer(request), node_id=NodeId.draw(Random(0)))
     joiner.run(2 * PATIENCE)
     assert joiner.join_requests[-1].candidate, "the lower one still answers, but no longer asks"
 

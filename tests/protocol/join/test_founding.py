@@ -53,10 +53,6 @@ def test_news_of_a_cluster_is_the_only_reason_until_it_expires():
     assert "too few answer" in me.explain(me.contacts.cluster_until)
 
 
-def test_an_older_seed_that_answers_is_no_obstacle():
-    assert create({0: SILENT, 1: None, 2: OUTSIDE}, older=[at(2)]).decide(0.0) is Rule.VOTE
-
-
 @pytest.mark.parametrize(("rest", "rule"), [(CLOSED, Rule.ELECT), (SILENT, Rule.VOTE)])
 def test_half_of_the_seeds_elect_the_lowest_if_the_rest_refuse(rest, rule):
     me = create({1: None, 2: OUTSIDE, 3: rest, 4: rest})
