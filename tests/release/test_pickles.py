@@ -22,6 +22,21 @@ from .write_pickles import collect_live_values, describe
 
 PICKLES = {release: json.loads(file.read_text()) for release, file in find_records("pickles.json").items()}
 RENAMED_STATES = {"member": "healthy", "quorum lost": "quorum_lost"}
+RENAMED_SETTINGS = {
+    "window": "detector_window",
+    "failures": "detector_failures",
+    "batch_quiet": "batch_idle_window",
+    "batch_limit": "batch_max_delay",
+    "join_quiet": "join_idle_window",
+    "everyone_limit": "full_mesh_limit",
+    "fallback_delay": "fast_round_timeout",
+    "fallback_stagger": "coordinator_stagger",
+    "join_attempt": "join_attempt_timeout",
+    "join_retry": "join_backoff",
+    "found_delay": "bootstrap_delay",
+    "outreach_interval": "seed_probe_interval",
+    "history": "view_history",
+}
 migrate = defined_by("upgrading.md", "def migrate")["migrate"]
 
 
@@ -45,6 +60,8 @@ def test_a_pickle_of_a_release_loads_whole(release):
         value, expected = load(release, name), entry["value"]
         if name.startswith("State."):
             expected = RENAMED_STATES.get(expected, expected)
+        if name == "Settings":
+            expected = {RENAMED_SETTINGS.get(field, field): one for field, one in expected.items()}
         assert describe(value, expected) == expected, name
         # the fields that were added since are there too
         assert describe(pickle.loads(pickle.dumps(value))) == describe(value), name

@@ -298,10 +298,10 @@ class TestPlan:
         setups = [(step.joining, run) for part, step in steps for run in step.runs if part == "setups"]
         assert len(setups) == len(set(setups)) == 2 * 2 * (3 * 3 + 1)
         # six systems twice: four sizes of the lifecycle, four faults, a restart and the cold bootstrap;
-        # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three;
+        # then three bootstraps of two, and two rates of noise for three;
         # then the spread bootstrap of two, and seven sizes and two lasting faults of three;
         # then two sizes of two on one core
-        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 2) + 3 * 4 + 3 + 2 * 3 + 2 + 9 * 3 + 2 * 2)
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 2) + 3 * 2 + 2 * 3 + 2 + 9 * 3 + 2 * 2)
 
     def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
         batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
