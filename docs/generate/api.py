@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 from docs.generate import contents, markdown
+from docs.generate.promised import is_advanced_setting
 from docs.generate.source import Definition, is_internal, members, public, resolve, tree
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -131,6 +132,7 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
     yield _code("\n".join(lines))
     yield markdown.docstring(found.doc or "")
     fields = [one for one in parts.values() if _is_field(one)]
+    advanced = [one for one in fields if found.name == "Settings" and is_advanced_setting(one.name)]
     if found.name in ATTRIBUTES_IN_CONTENTS:
         for one in fields:
             yield f"### `{found.name}.{one.name}`"
@@ -138,11 +140,19 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
             yield _field_text(one)
     elif fields:
         yield "**Attributes**"
-        yield "\n".join(markdown.item(f"`{_field(one)}`", _field_text(one)) for one in fields)
+        yield _list_fields(one for one in fields if one not in advanced)
     for method in parts.values():
         if method not in fields:
             yield f"### `{found.name}.{method.name}()`"
             yield from _describe(method)
+    if advanced:
+        yield "### Advanced settings"
+        yield "The presets choose these, and no guide needs you to change them."
+        yield _list_fields(advanced)
+
+
+def _list_fields(fields: Iterable[Definition]) -> str:
+    return "\n".join(markdown.item(f"`{_field(one)}`", _field_text(one)) for one in fields)
 
 
 def _decorators(found: Definition, node: Function) -> set[str]:

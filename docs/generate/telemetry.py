@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from docs.generate.log_events import FIELDS, LEVELS, MEANINGS, logged_by
+from docs.generate.log_events import FIELDS, LEVELS, MEANINGS, Logged, logged_by
 from docs.generate.markdown import table
+from docs.generate.promised import is_promised_counter, is_promised_event
 from docs.generate.source import ROOT
 from rapid._base.counters import COUNTERS
 from rapid.integrations.metrics import ALERTED, METRICS, label_of
@@ -15,6 +16,10 @@ def sections() -> Iterator[str]:
     """Yield the paragraphs of the page."""
     yield "# Metrics, counters and log events"
     yield "[Monitoring](../operations/monitoring.md) shows how to export them and what to alert on."
+    yield (
+        "The metrics, spans, log events and counters above [Diagnostics](#diagnostics) are\n"
+        "[promised](../upgrading.md#what-stays-the-same): build alerts and dashboards on them."
+    )
     yield "## Metrics"
     attributes = dict.fromkeys(f"`{name}`" for metric in METRICS for name in metric.attributes)
     yield f"In OpenTelemetry, the labels are the attributes {', '.join(attributes)}."
@@ -43,15 +48,7 @@ def sections() -> Iterator[str]:
     )
     order = list(LEVELS.values())
     events = sorted(logged_by(ROOT / "rapid"), key=lambda one: (order.index(one.level), one))
-    rows = (
-        (f"`{event}`", level, ", ".join(f"`{name}`" for name in fields), MEANINGS.get(event, ""))
-        for event, level, fields in events
-    )
-    yield table(("event", "level", "fields", "meaning"), rows)
-    yield "### Fields"
-    yield "A list of more than 20 endpoints ends in one entry such as `480 more`."
-    names = sorted({name for event in events for name in event.fields})
-    yield table(("field", "meaning"), ((f"`{name}`", FIELDS.get(name, "")) for name in names))
+    yield _tabulate_events(one for one in events if is_promised_event(one.event))
     yield "## Counters"
     yield (
         "Each key of `cluster.stats` is also a metric, once it is above zero. The part after a colon\n"
@@ -59,7 +56,32 @@ def sections() -> Iterator[str]:
         "`rapid.dropped` with the attribute `rapid.reason` in OpenTelemetry."
     )
     yield f"For alert rules, these are exported from zero: {', '.join(f'`{name}`' for name in ALERTED)}."
-    yield table(("counter", "what it counts"), ((f"`{name}`", text) for name, text in COUNTERS.items()))
+    yield _tabulate_counters(filter(is_promised_counter, COUNTERS))
+    yield "## Diagnostics"
+    yield (
+        "These help to find the cause of a problem. Any release may rename or remove them, or change\n"
+        "their meaning, without an upgrade step."
+    )
+    yield "### Diagnostic log events"
+    yield _tabulate_events(one for one in events if not is_promised_event(one.event))
+    yield "### Diagnostic counters"
+    yield _tabulate_counters(name for name in COUNTERS if not is_promised_counter(name))
+    yield "## Fields"
+    yield "In a log event, a list of more than 20 endpoints ends in one entry such as `480 more`."
+    names = sorted({name for event in events for name in event.fields})
+    yield table(("field", "meaning"), ((f"`{name}`", FIELDS.get(name, "")) for name in names))
+
+
+def _tabulate_events(events: Iterable[Logged]) -> str:
+    rows = (
+        (f"`{event}`", level, ", ".join(f"`{name}`" for name in fields), MEANINGS.get(event, ""))
+        for event, level, fields in events
+    )
+    return table(("event", "level", "fields", "meaning"), rows)
+
+
+def _tabulate_counters(names: Iterable[str]) -> str:
+    return table(("counter", "what it counts"), ((f"`{name}`", COUNTERS[name]) for name in names))
 
 
 def _metrics() -> Iterator[tuple[str, ...]]:
