@@ -27,7 +27,7 @@ _HEADING = r"(?i:ips?|address(es)?|(host)?names?)|HOSTS?|\w*IpAddress|[A-Z_-]+[_
 _TRUE, _FALSE = ("true", "yes", "on", "1", "t", "y"), ("false", "no", "off", "0", "f", "n")
 
 
-def decode(data: bytes, *, strict: bool = True) -> str:
+def decode(data: bytes) -> str:
     """Return the text of a file in UTF-8, without a byte order mark and with ``\\n`` after each line."""
     try:
         text = io.TextIOWrapper(io.BytesIO(data), "utf-8-sig").read()
@@ -42,11 +42,6 @@ def decode(data: bytes, *, strict: bool = True) -> str:
 def trim(text: str) -> str:
     """Remove white space and invisible characters from both ends."""
     return text.strip("".join(each for each in set(text) if each.isspace()) + _INVISIBLE)
-
-
-def unquote(text: str) -> str:
-    """Trim the text."""
-    return trim(text)
 
 
 def parse_bool(text: str) -> bool:

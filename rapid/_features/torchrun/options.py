@@ -7,7 +7,7 @@ from dataclasses import fields
 from typing import Any, Literal
 
 import rapid
-from rapid._member.parsing import parse_address, unquote
+from rapid._member.parsing import parse_address, trim
 from rapid.durations import require_seconds
 from rapid.errors import EndpointError
 
@@ -27,7 +27,7 @@ class Options:
         given = {key: _convert(key, str(value)) for key, value in (_TIMEOUTS | dict(conf)).items()}
         self.last_call_timeout, self.close_timeout = given["last_call_timeout"], given["close_timeout"]
         self.read_timeout = given["read_timeout"]
-        names = filter(None, map(unquote, unquote(endpoints).split(",")))
+        names = filter(None, map(trim, endpoints.split(",")))
         self.seeds = list(dict.fromkeys(map(_parse_endpoint, names)))
         if not self.seeds:
             raise rapid.SettingsError("--rdzv-endpoint", "missing; list three nodes, as a:7400,b:7400,c:7400")
@@ -71,7 +71,7 @@ def _create_tls(given: Mapping[str, Any]) -> rapid.TLS | Literal[False] | None:
     if "secret_file" in given:
         if files:
             raise rapid.SettingsError("secret_file", f"not allowed with tls_{min(files)}; give one of them")
-        return rapid.TLS.from_secret_file(os.path.expanduser(unquote(given["secret_file"])))
+        return rapid.TLS.from_secret_file(os.path.expanduser(trim(given["secret_file"])))
     if not files:
         return rapid.TLS.from_environment(required="tls" in given)
     if not {"ca", "certificate", "key"} <= files.keys():

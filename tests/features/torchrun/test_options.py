@@ -61,7 +61,7 @@ def test_endpoints_are_separated_by_commas_only():
         ("$(MASTER_ADDR)", "placeholder"),
         ("a,{{ master }}", "placeholder"),
         ("%MASTER_ADDR%:29400", "punctuation"),
-        ("`hostname`", "punctuation"),
+        ("`hostname`", "quotation marks"),
         ('"a,b', "quotation marks"),
         ("a;b", "commas|not a list"),
         ("node[1-3]", "invalid"),
@@ -72,8 +72,8 @@ def test_an_endpoint_that_no_host_can_have_is_refused(typed, message):
         Options("job", typed, (1, 1), {})
 
 
-@pytest.mark.parametrize("typed", ['"a,b_1.c:1"', "'a', 'b_1.c:1'", "\ufeffa,a:7400,b_1.c:1\r\n"])
-def test_quotation_marks_around_endpoints_do_not_matter(typed):
+@pytest.mark.parametrize("typed", ["a, b_1.c:1,", "\ufeffa,a:7400,b_1.c:1\r\n"])
+def test_spaces_around_endpoints_do_not_matter(typed):
     assert Options("job", typed, (1, 1), {}).seeds == [Endpoint("a", 7400), Endpoint("b_1.c", 1)]
 
 
