@@ -163,3 +163,8 @@ def parse_ip(host: str) -> IPv4Address | IPv6Address | None:
         return ip_address(host)
     except ValueError:
         return None
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether a host is a loopback address or ``localhost``, without resolving it."""
+    return address.is_loopback if (address := parse_ip(host)) else host.lower() == "localhost"

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from ipaddress import IPv4Address, IPv6Address, ip_address
 from logging import WARNING
 
 from rapid._base.log import log
+from rapid._member.parsing import is_loopback, parse_ip
 from rapid.overlay.member import Endpoint, Member
 
 _URL_HOST = re.compile(r"(?<=://)(\[[^]]*\]|[^:/?#]*)")
@@ -50,7 +50,7 @@ class LoopbackCheck:
     def check(self, member: Member, key: str, host: str, me: Endpoint) -> None:
         """Check the ``host`` that a member publishes under ``key``, for use by the member at ``me``."""
         home = member.endpoint.host
-        if not self._has_warned and home != me.host and _is_loopback(host) and not _is_loopback(home):
+        if not self._has_warned and home != me.host and is_loopback(host) and not is_loopback(home):
             self._has_warned = True
             log.report(
                 WARNING,
@@ -74,18 +74,7 @@ def _needs_own_host(member: Member, host: str) -> bool:
     A server may listen only in its wildcard's address family, as asyncio's do. So the wildcard of a member on
     another family's loopback stays: it leads to the caller's host, which is the member's too.
     """
-    if (address := _parse(host)) is None or not address.is_unspecified:
+    if (address := parse_ip(host)) is None or not address.is_unspecified:
         return False
     own = member.endpoint.host
-    return not _is_loopback(own) or isinstance(_parse(own), type(address))
-
-
-def _is_loopback(host: str) -> bool:
-    return host.lower() == "localhost" if (address := _parse(host)) is None else address.is_loopback
-
-
-def _parse(host: str) -> IPv4Address | IPv6Address | None:
-    try:
-        return ip_address(host)
-    except ValueError:
-        return None
+    return not is_loopback(own) or isinstance(parse_ip(own), type(address))

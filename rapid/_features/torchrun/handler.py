@@ -17,8 +17,8 @@ from rapid._base.concurrency.futures import submit
 from rapid._base.concurrency.threads import call_on_thread, start_loop
 from rapid._features.torchrun.options import Options
 from rapid._features.torchrun.rounds import ClosedError, Group, Rounds, logger
+from rapid._member.parsing import is_loopback
 from rapid._member.runtime.services.process import is_local
-from rapid._member.seeding.own_host import is_loopback
 
 EXIT_BARRIER = "torchelastic/agent/terminal_state/num_members"
 """The key that exists in the store once the workers of a node have finished."""

@@ -10,8 +10,8 @@ from contextlib import closing, suppress
 from ipaddress import ip_address
 
 from rapid._base.log import log
+from rapid._member.parsing import is_loopback
 from rapid._member.seeding.own_host import (
-    is_loopback,
     is_own_name,
     is_wildcard,
     list_interface_addresses,

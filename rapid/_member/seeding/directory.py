@@ -13,12 +13,12 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from rapid._base.log import log
 from rapid._base.system.files import LockedFile, WatchedFile, describe_owner, find_machine, find_network
+from rapid._member.parsing import is_loopback
 from rapid._member.process.clock import wall_clock_ns
 from rapid._member.process.environment import environment
 from rapid.errors import BindError, EndpointError
@@ -326,7 +326,7 @@ class Registration(_Files):
             is_apart = (
                 theirs and network not in (None, theirs) and entry.fields.get("machine") == find_machine()
             )
-            if seed is not None and is_apart and (_is_loopback(seed) or _is_loopback(me)):
+            if seed is not None and is_apart and (is_loopback(seed.host) or is_loopback(me.host)):
                 raise BindError(
                     f"the member {seed} of the directory {self._path} is in another network namespace, and "
                     f"this one at {me} cannot talk to it over loopback; let the containers share a network "
@@ -363,13 +363,6 @@ def _is_provable(entry: _Entry) -> bool:
     fields = entry.fields
     is_here = fields.get("machine") == find_machine()
     return is_here and isinstance(fields.get("format"), int) and fields.get("is_shown", True) is True
-
-
-def _is_loopback(endpoint: Endpoint) -> bool:
-    try:
-        return ip_address(endpoint.host).is_loopback
-    except ValueError:
-        return endpoint.host == "localhost"
 
 
 def _line(**fields: object) -> bytes:

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from rapid._member.parsing import parse_ip
+from rapid._member.parsing import is_loopback, parse_ip
 from rapid._member.transport import resolver
 from rapid._member.transport.free_port import is_free
 from rapid._member.transport.resolver import LookUp, is_address
@@ -65,11 +65,6 @@ def is_own_name(host: str) -> bool:
     if is_address(host) or is_loopback(host):
         return False
     return host.lower().partition(".")[0] == socket.gethostname().lower().partition(".")[0]
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether a host is a loopback address or ``localhost``, without resolving it."""
-    return address.is_loopback if (address := parse_ip(host)) else host.lower() == "localhost"
 
 
 def is_wildcard(host: str) -> bool:
