@@ -39,7 +39,7 @@ def _check_names(names: list[str]) -> list[str]:
     """Return the names of shards unchanged, or raise ValueError if they cannot be used."""
     _require_count(len(names))
     if len(set(names)) < len(names):
-        raise ValueError("a shard is named twice")
+        raise ValueError("the list names a shard twice")
     if any("\0" in name for name in names):
         raise ValueError("a name contains a null character, which no environment variable can hold")
     return names
