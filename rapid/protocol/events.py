@@ -163,6 +163,10 @@ class VotersDropped:
     """The old cluster's voters that are no longer listed."""
 
 
+FOREIGN_CLUSTER = ClusterId(bytes(ClusterId.SIZE))
+"""Stands for the cluster that seeds with another name or TLS may have founded, whose id is unknown."""
+
+
 class Outranked(NamedTuple):
     """A status event: this cluster grants no lease because the cluster ``rival`` outranks it.
 
@@ -176,6 +180,11 @@ class Outranked(NamedTuple):
     recent: bool = False
 
     def __str__(self) -> str:
+        if self.rival == FOREIGN_CLUSTER:
+            return (
+                "no exclusive work runs here, because half or more of the seeds have another cluster_name,"
+                " secret or TLS, and may run it themselves; finish the rollout, or correct the seeds"
+            )
         return (
             f"no exclusive work runs here, because cluster {self.rival} at {self.contact} outranks this one;"
             " if this lasts, give each service its own cluster_name, the same on all its members"

@@ -21,6 +21,7 @@ from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.replacement import Replacement
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import ObserveRequest
+from rapid.protocol.recovery.foreign_seeds import ForeignSeeds
 from rapid.protocol.recovery.rivals import Rivals
 from rapid.protocol.recovery.roll_call import RollCall
 from rapid.protocol.recovery.search import Search
@@ -59,6 +60,7 @@ class Parts:
         self.catch_up = CatchUp(context)
         self.search = Search(context)
         self.rivals = Rivals(context, self.search)
+        self.foreign_seeds = ForeignSeeds(context, self.rivals)
         self.succession = Succession(context)
         self.applier = Applier(apply)
         self.cluster_id = options.cluster_id

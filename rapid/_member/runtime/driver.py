@@ -35,6 +35,7 @@ from rapid._member.seeding.own_host import Listener
 from rapid._member.seeding.seeds import Directory, Discovery, Reuse, choose_reuse_time, lookup_timeout
 from rapid._member.seeding.witness import WitnessedDiscovery, Witnessing
 from rapid._member.transport.outbound_stream import is_exhaustion
+from rapid._member.transport.tls.handshake import is_tls_mismatch
 from rapid._member.transport.transport import Transport
 from rapid.errors import StateError, StateFileError
 from rapid.overlay.configuration import Configuration
@@ -426,8 +427,11 @@ class Driver:
         return self._core.refusal(header)
 
     def _send_failed(self, endpoint: Endpoint, refused: bool) -> None:
-        if self._transport is not None and is_exhaustion(self._transport.last_error(endpoint) or ""):
+        error = (self._transport and self._transport.last_error(endpoint)) or ""
+        if is_exhaustion(error):
             self._turn(lambda core, now: core.on_exhausted(endpoint))
+        elif is_tls_mismatch(error):
+            self._turn(lambda core, now: core.on_tls_mismatch(endpoint, now))
         self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused))
         if refused:
             self._clear_silence(endpoint)

@@ -13,6 +13,7 @@ from rapid._base.log import log
 from rapid._member.runtime.causes import FASTER_DISK, explain_join
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, is_durable
+from rapid.protocol import events
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -276,7 +277,7 @@ class Lifecycle:
                 )
             case VotersMissing(voters, needed) if voters and not self.is_leaving:
                 log.warning("waiting for voters", local=self._local, voters=_named(voters), needed=needed)
-            case FoundedBesideSilentSeeds() | OtherNameFound():
+            case FoundedBesideSilentSeeds() | OtherNameFound() | Outranked(events.FOREIGN_CLUSTER):
                 self._possible_split(event)
             case OtherClusterFound() | MergeFailed() | Outranked() | NetworkQuality():
                 self._surroundings(event)
@@ -292,7 +293,7 @@ class Lifecycle:
             log.debug("closed", local=self._local)
         self._is_member = False
 
-    def _possible_split(self, event: FoundedBesideSilentSeeds | OtherNameFound) -> None:
+    def _possible_split(self, event: FoundedBesideSilentSeeds | OtherNameFound | Outranked) -> None:
         match event:
             case FoundedBesideSilentSeeds(seeds):
                 log.report(
@@ -301,7 +302,11 @@ class Lifecycle:
                     local=self._local,
                     seeds=_named(seeds),
                     reason="another cluster may exist there, and run the same exclusive work",
-                    remedy="none if they are down; otherwise repair the network, and set bootstrap_expect",
+                    remedy="none if they are down; otherwise repair the network, and raise bootstrap_expect",
+                )
+            case Outranked():
+                log.report(
+                    logging.WARNING, "foreign seeds stop the work", local=self._local, reason=str(event)
                 )
             case OtherNameFound(endpoint, name):
                 log.report(
@@ -309,8 +314,8 @@ class Lifecycle:
                     "a seed is shared with another cluster name",
                     local=self._local,
                     endpoint=str(endpoint),
-                    reason=f"its cluster_name is {name!r}; if it is this service, work may run twice",
-                    remedy="stop all members before you change cluster_name, or else correct the seeds",
+                    reason=f"its cluster_name is {name!r}",
+                    remedy="finish the rollout of cluster_name, or else correct the seeds",
                 )
 
     def _leaving(self, event: Left | LeaveDelayed) -> None:

@@ -115,8 +115,6 @@ class Directory:
     """A provider in which each member registers itself; see :func:`rapid.discovery.directory`."""
 
     path: Path
-    is_relative: bool = False
-    """Whether the path was given relative to the working directory."""
     only_sends: bool = False
     """Whether the member must never be a seed, even if the cluster gives it a vote."""
 
@@ -124,8 +122,6 @@ class Directory:
         """Return the seed provider for a member of this cluster or, with None, a reader of all clusters."""
         from rapid._member.seeding.directory import Registration
 
-        if self.is_relative and cluster_name is not None:
-            log.warning("the directory depends on the working directory", path=str(self.path))
         return Registration(self.path, cluster_name, only_sends=self.only_sends)
 
     async def __call__(self) -> Iterable[str | Endpoint]:

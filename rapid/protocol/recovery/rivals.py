@@ -131,14 +131,14 @@ class Rivals:
             if may_have_worked and is_new:
                 self.unsettle(now)  # the two have grown apart by an absence, not by anybody's choice
             if self.ranks_higher(theirs):
-                self._restart_embargo(now, theirs.cluster_id, peer)
+                self.restart_embargo(now, theirs.cluster_id, peer)
                 # a mere contact may belong to another service, but a new cluster has nothing to lose
                 is_invited = is_direct or (as_seed and number != STAND_IN) or context.embargo.recent
                 moves = is_invited and not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)
             elif self._may_begin_work(now) and not (is_known or self._has_yielded(theirs)):
-                self._restart_embargo(now)  # the two may have compared their ranks just as one began to work
+                self.restart_embargo(now)  # the two may have compared their ranks just as one began to work
             elif may_have_worked and not theirs.quorum_lost:
-                self._restart_embargo(now)  # until its leases have ended
+                self.restart_embargo(now)  # until its leases have ended
             self._destination = peer if moves else None
         # restarted seeds are alone or recent, their survivors have no quorum, and both are mostly gone soon
         lasts = now >= record.first_heard + context.settings.seed_probe_interval
@@ -261,9 +261,10 @@ class Rivals:
         )
         return allowed and now >= self._record(cluster_id, now).retry_at
 
-    def _restart_embargo(
+    def restart_embargo(
         self, now: float, rival: ClusterId | None = None, contact: Endpoint | None = None
     ) -> None:
+        """Restart the embargo, and tell the other members."""
         self._context.embargo.restart(now, rival, contact)
         self._spread(now)
 

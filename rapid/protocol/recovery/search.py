@@ -11,7 +11,6 @@ from rapid.protocol.context import Context
 from rapid.protocol.lease.drift import at_most
 from rapid.protocol.lease.offers import has_offers
 from rapid.protocol.outputs import Discover
-from rapid.protocol.recovery.gathering import number_seed
 
 SCOUTS = 20
 """The number of scouts, the first members of the view, which search often. All other members together search
@@ -115,10 +114,8 @@ class Search:
             context.stats["seeds_probed"] += 1
             if target not in context.seeds:
                 context.probe_address(target, self._contacts[target][1])
-            elif context.options.bootstrap_expect > 1:
-                context.gathering.probe(target)
             else:
-                context.probe_address(target, number_seed(target))
+                context.gathering.probe(target)
 
     def wake(self, now: float) -> None:
         if now < self.due:
@@ -146,6 +143,11 @@ class Search:
         return self._offered[1]
 
     @property
+    def is_scout(self) -> bool:
+        view = self._context.configuration
+        return view is not None and (index := view.index(self._context.me)) is not None and index < SCOUTS
+
+    @property
     def _lookup_interval(self) -> float:
         settings = self._context.settings
         return min(at_most(settings.probe_interval), settings.seed_probe_interval / 2)
@@ -167,8 +169,7 @@ class Search:
         assert view is not None, "only a member searches"
         if not (targets or context.has_discovery or self.stragglers):
             return inf
-        settings, index = context.settings, view.index(context.me)
-        is_scout = index is not None and index < SCOUTS
+        settings, is_scout = context.settings, self.is_scout
         is_missing = any(not self._is_idle or target not in self._evicted for target in targets)
         interval = at_most(settings.probe_interval)  # also on the slowest clock
         if is_missing and (is_scout or context.me not in view):

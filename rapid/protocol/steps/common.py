@@ -114,6 +114,7 @@ def on_other_name(parts: Parts, state: State, message: Named, token: Token, now:
     if isinstance(message, Probe | ProbeAck) and isinstance(state, Membership):
         parts.rivals.on_other_name(message)
     if isinstance(message, ProbeAck) and isinstance(state, Membership):
+        parts.foreign_seeds.on_foreign(message.sequence, now)
         # whichever process is at this address now, it is not a member of this cluster
         state.follow(parts.monitor.on_answered(message.sender, ANY_NODE, message.sequence, now), now)
     elif isinstance(message, JoinReply) and parts.replacement.on_replied(message, now):

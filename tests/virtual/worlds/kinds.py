@@ -102,6 +102,20 @@ def starts(seed, options):
     return result
 
 
+def rollouts(seed, options):
+    """a rollout of another cluster name or secret, in any order, and its roll-back"""
+    from tests.virtual.fixed_hosts.rollouts import draw, roll
+
+    rollout = draw(seed)
+    result = Result({}, story=f"{len(rollout.seeds)} seeds")
+    try:
+        roll(rollout)
+    except AssertionError as error:
+        result.problems["one owner, and work after the rollout"] = f"{error!r:.300}"
+    result.digest = rollout.world.trace.hash
+    return result
+
+
 def containers(seed, options):
     """a service on a container platform"""
     from tests.virtual.lifecycles.flapping import run_flapping
@@ -135,7 +149,20 @@ def faulty(seed, options):
 
 KINDS = {
     one.__name__: one
-    for one in (protocol, members, crossed, locks, leases, spikes, large, starts, containers, planned, faulty)
+    for one in (
+        protocol,
+        members,
+        crossed,
+        locks,
+        leases,
+        spikes,
+        large,
+        starts,
+        rollouts,
+        containers,
+        planned,
+        faulty,
+    )
 }
 REQUIRED_EVENTS = {
     "members": ("states moved", "calls that met a move", "nested calls", "failovers", "ticks were missed"),

@@ -73,7 +73,7 @@ class Setup:
         """
         options, seeds = self._options, self._options.seeds
         if has_joined is not None and isinstance(seeds, Directory):
-            seeds = _SenderDirectory(seeds.path, seeds.is_relative, only_sends=True, has_joined=has_joined)
+            seeds = _SenderDirectory(seeds.path, only_sends=True, has_joined=has_joined)
         return {
             "listen": self.listen,
             "advertise": "auto" if self.advertise == AUTO else self.advertise,

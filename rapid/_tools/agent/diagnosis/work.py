@@ -18,6 +18,7 @@ from rapid._tools.agent.diagnosis.facts import (
 )
 from rapid._tools.agent.diagnosis.remedies import advise_lookup, advise_new_cluster
 from rapid._tools.agent.inquiry import Report
+from rapid.protocol.events import FOREIGN_CLUSTER
 from rapid.protocol.reasons import Cause
 
 NOTED = 0.25
@@ -47,7 +48,9 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
             yield Finding("work_blocked", True, f"{me}: {reason}.", "Read the log there.", [me])
         elif not (report["outranked_by"] and len(facts.clusters) > 1):
             remedy = "Repair its links to the members listed above."
-            if has_cause(report, Cause.OTHER_RELEASE):
+            if report["outranked_by"] == str(FOREIGN_CLUSTER):
+                remedy = "Restart the members and their seeds with one cluster_name and one secret."
+            elif has_cause(report, Cause.OTHER_RELEASE):
                 remedy = "Delete the other release. If it is a separate service, turn search_namespace off."
             elif report["witness"] and has_cause(report, Cause.WITNESS):
                 remedy = (
