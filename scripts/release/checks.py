@@ -40,6 +40,7 @@ CHECKS = {
     "planned": _worlds("planned", 3),
     "faulty": _worlds("faulty", 3),
     "starts": Check("make worlds KIND=starts WORLDS=1000", 2),
+    "rollouts": Check("make worlds KIND=rollouts WORLDS=1000", 5),
     "protocol": Check("make worlds-protocol WORLDS=5000", 40),
     "mutants": Check("make mutants", 45),
     "windows": Check("make windows", 10),

@@ -18,7 +18,7 @@ async def fail_to_join(listen, cause, settings=(), **options):
     for seconds in JOIN_TIMEOUTS:
         given = rapid.Settings.local(join_timeout=seconds, **dict(settings))
         with pytest.raises(rapid.JoinError) as failure:
-            async with rapid.Cluster(listen, settings=given, **options):
+            async with rapid.Cluster(listen, settings=given, **{"bootstrap_expect": 1, **options}):
                 pass
         if re.search(cause, str(failure.value)):
             break

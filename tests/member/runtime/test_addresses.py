@@ -29,7 +29,9 @@ ipv6 = pytest.mark.skipif(not is_here("::1"), reason="nothing can listen on ::1 
 
 
 async def member(stack: AsyncExitStack, listen: str, seeds: Any = (), **options: Any) -> Cluster:
-    cluster = Cluster(listen, seeds=seeds, **{"settings": LOCAL, "tls": False, **options})
+    cluster = Cluster(
+        listen, seeds=seeds, **{"settings": LOCAL, "tls": False, "bootstrap_expect": 1, **options}
+    )
     return await stack.enter_async_context(cluster)
 
 

@@ -127,14 +127,11 @@ async def test_only_a_voter_that_could_not_come_back_is_warned(start, caplog):
             assert ("a voter has a random port" in caplog.text) == votes
 
 
-async def test_a_tilde_is_the_home_and_a_relative_path_is_reported(tmp_path, monkeypatch, caplog):
+async def test_a_tilde_is_the_home(tmp_path, monkeypatch):
     for name in ("HOME", "USERPROFILE"):
         monkeypatch.setenv(name, str(tmp_path))
-    monkeypatch.chdir(tmp_path)
-    for path in ("~/members", "members"):
-        async with rapid.Cluster("127.0.0.1:0", seeds=discovery.directory(path)):
-            flush()
-            assert (f"working directory path={tmp_path / 'members'}" in caplog.text) == (path == "members")
+    async with rapid.Cluster("127.0.0.1:0", seeds=discovery.directory("~/members")):
+        pass
     assert [one.name for one in tmp_path.iterdir()] == ["members"]
     with pytest.raises(rapid.SettingsError, match="home directory"):
         discovery.directory("~nobody-of-this-name/members")

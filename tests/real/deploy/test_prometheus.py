@@ -155,7 +155,7 @@ def test_a_second_cluster_raises_both_of_its_alerts(servers: Servers, tmp_path: 
     founder = servers.start_agent("founder")
     seeds.write_text(f"{founder.endpoint}\n")
     quick = "--set=seed_probe_interval=0.5"
-    member = servers.start_agent("member", f"--seed-file={seeds}", quick)
+    member = servers.start_agent("member", f"--seed-file={seeds}", "--bootstrap-expect=1", quick)
     other = servers.start_agent("other")
     servers.start_prometheus([founder, member, other])
     servers.expect_alert("RapidSecondCluster")

@@ -219,10 +219,11 @@ def test_a_request_goes_on_after_a_minute_at_a_breakpoint(start, tmp_path):
 
 
 FROZEN = """
-import datetime, queue, time, freezegun, time_machine
+import datetime, os, queue, time, freezegun, time_machine
 from rapid import Settings, blocking, discovery
 
-member = blocking.Cluster("127.0.0.1:0", seeds=discovery.directory("seeds"), settings=Settings(lease=10))
+seeds = discovery.directory(os.path.abspath("seeds"))
+member = blocking.Cluster("127.0.0.1:0", seeds=seeds, settings=Settings(lease=10))
 ticks, start = queue.SimpleQueue(), datetime.datetime(2040, 1, 1, tzinfo=datetime.UTC)
 with member, blocking.locks(member) as locks:
     with locks.hold("kept", timeout=30) as held, {} as frozen:

@@ -103,7 +103,9 @@ async def test_the_last_worker_of_a_directory_goes_on_and_gets_a_lock(tmp_path):
 def test_a_seed_command_is_written_as_the_system_writes_paths(tmp_path):
     with rapid.blocking.Cluster("127.0.0.1:0") as seed:
         (script := tmp_path / "new seeds.py").write_text(f"print('{seed.endpoint}')")
-        with agent(None, tmp_path, "--seed-command", f'{sys.executable} "{script}"') as joiner:
+        with agent(
+            None, tmp_path, "--bootstrap-expect=1", "--seed-command", f'{sys.executable} "{script}"'
+        ) as joiner:
             assert joiner.endpoint in map(str, seed.wait_for(2).endpoints)
 
 

@@ -75,7 +75,7 @@ async def test_a_late_agent_joins_the_cluster_of_the_others(fleet: Fleet) -> Non
 async def test_an_agent_joins_through_the_seeds_in_a_file(fleet: Fleet, tmp_path: Path) -> None:
     path = tmp_path / "seeds"
     founder = await fleet.start(*LOCAL)
-    other = await fleet.start(*LOCAL, "--seed-file", str(path))
+    other = await fleet.start(*LOCAL, "--bootstrap-expect=1", "--seed-file", str(path))
     await until(fleet, lambda: founder.view)
     path.write_text(f"# the founder\n{founder}\n")
     await until_one_cluster(fleet, [founder, other])
@@ -85,7 +85,7 @@ async def test_an_agent_joins_through_the_addresses_of_a_dns_name(fleet: Fleet) 
     founder = await fleet.start(*LOCAL)
     await until(fleet, lambda: founder.view)
     port = str(founder).rpartition(":")[2]
-    other = await fleet.start(*LOCAL, "--seed-dns", f"localhost:{port}")
+    other = await fleet.start(*LOCAL, "--bootstrap-expect=1", "--seed-dns", f"localhost:{port}")
     await until_one_cluster(fleet, [founder, other])
 
 
@@ -93,7 +93,16 @@ async def test_two_clusters_with_merge_become_one(fleet: Fleet, tmp_path: Path) 
     path = tmp_path / "seeds"
     [endpoint] = free_endpoints(1)
     path.write_text(endpoint)
-    lone = await fleet.start("--listen", endpoint, "--settings", "local", "--merge", "--seed-file", str(path))
+    lone = await fleet.start(
+        "--listen",
+        endpoint,
+        "--settings",
+        "local",
+        "--merge",
+        "--bootstrap-expect=1",
+        "--seed-file",
+        str(path),
+    )
     pair = await form(fleet, 2, (*LOCAL, "--merge"))
     await until(fleet, lambda: lone.view)
     assert len(clusters_of(fleet.agents)) == 2

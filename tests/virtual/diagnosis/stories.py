@@ -135,7 +135,7 @@ async def the_seed_provider_fails(network):
     async def provide():
         raise OSError("unavailable")
 
-    joiner = keep_failing(network, [], seeds=provide)
+    joiner = keep_failing(network, [], seeds=provide, bootstrap_expect=1)
     await asyncio.sleep(20)
     return await ask(network, joiner)
 

@@ -57,7 +57,7 @@ HASTY = rapid.Settings.local(join_attempt_timeout=0.1, join_warning=0.8, join_ti
 
 async def wait_outside(scene, **options):
     """Start a process that cannot join, and return its address once it has said why."""
-    member = rapid.Cluster("127.0.0.1:0", settings=HASTY, **options)
+    member = rapid.Cluster("127.0.0.1:0", settings=HASTY, bootstrap_expect=1, **options)
     await member.bind()
     starting = asyncio.create_task(member.start())
 

@@ -37,7 +37,7 @@ async def start(network, options):
 @virtual
 async def test_each_error_names_the_first_seed(network, size, first):
     hosts = create_hosts(network, size)
-    options = {host: {"seeds": hosts} for host in hosts[1:]}
+    options = {host: {"seeds": hosts, "bootstrap_expect": 1} for host in hosts[1:]}
     if first == "is silent":
         network.isolate(hosts[0])
     elif first == "does not vote":
