@@ -14,8 +14,10 @@ from itertools import pairwise
 
 import pytest
 
-from rapid import __version__
+from rapid import SettingsError, __version__
+from rapid._tools.agent.sources import configured
 from rapid.cli import COMMANDS
+from rapid.cli.agent import given
 from tests.support.processes import run_command
 
 from .blocks import PAGES, READMES, ROOT, Block, commands
@@ -90,7 +92,9 @@ def _rapid(arguments: list[str]) -> None:
     parser = _Parser(prog=f"rapid {name}")
     module.configure(parser)
     if "--help" not in rest:
-        parser.parse_args(rest)
+        options = parser.parse_args(rest)
+        if name in ("agent", "run"):  # the parser leaves their values as text
+            configured(given(options))
 
 
 def _make(arguments: list[str]) -> None:
@@ -162,6 +166,7 @@ def test_a_command_in_the_pages_exists_with_its_options(block: Block, command: s
     [
         "rapid agnet --listen 127.0.0.1:7400",
         "rapid agent --lisen 127.0.0.1:7400",
+        "rapid agent --listen 127.0.0.1:7400 --set leese=2",
         "rapid certs",
         "make tset",
         "make test PYTOHN=python3.12",
@@ -176,5 +181,5 @@ def test_a_command_in_the_pages_exists_with_its_options(block: Block, command: s
     ],
 )
 def test_the_check_finds_commands_and_options_that_do_not_exist(command: str) -> None:
-    with pytest.raises((AssertionError, _Refused)):
+    with pytest.raises((AssertionError, _Refused, SettingsError)):
         check(command)
