@@ -73,6 +73,15 @@ def test_the_migration_leaves_the_classes_of_other_packages_alone():
         migrate(b"crapidly.views\nView\n.")
 
 
+def keep_shared(description, other):
+    """Drop the fields that only one release has."""
+    if isinstance(description, dict):
+        return {name: keep_shared(one, other[name]) for name, one in description.items() if name in other}
+    if isinstance(description, list) and len(description) == len(other):
+        return list(map(keep_shared, description, other))
+    return description
+
+
 def test_the_last_release_loads_the_pickles_of_today_whole(last_release):
     program = """
 import base64, json, pickle, runpy, sys
@@ -80,12 +89,13 @@ describe = runpy.run_path(sys.argv[1])["describe"]
 loaded = {name: pickle.loads(base64.b64decode(data)) for name, data in json.load(sys.stdin).items()}
 print(json.dumps([sys.modules["rapid"].__version__, {name: describe(loaded[name]) for name in loaded}]))
 """
-    today = {name: entry["pickle"] for name, entry in write_pickles.record().items() if name in PICKLES[LAST]}
-    done = run_python("-c", program, write_pickles.__file__, input=json.dumps(today), cwd=last_release)
+    today = write_pickles.record()
+    pickles = json.dumps({name: today[name]["pickle"] for name in today.keys() & PICKLES[LAST]})
+    done = run_python("-c", program, write_pickles.__file__, input=pickles, cwd=last_release)
     version, described = json.loads(done.stdout)
     assert (version, set(described)) == (LAST, set(PICKLES[LAST]))
-    for name, expected in described.items():
-        assert describe(pickle.loads(base64.b64decode(today[name])), expected) == expected, name
+    for name, loaded in described.items():
+        assert keep_shared(loaded, today[name]["value"]) == keep_shared(today[name]["value"], loaded), name
 
 
 def test_a_pickled_seed_directory_in_the_home_is_that_directory():

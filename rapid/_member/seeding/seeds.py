@@ -59,13 +59,11 @@ class _StaticProvider:
     """A seed provider that returns a fixed list. It runs no code of the application, and so needs no task."""
 
     seeds: tuple[Endpoint, ...]
+    is_changing: bool = False
+    """Whether it is one name that stands for a changing set of hosts."""
 
     async def __call__(self) -> tuple[Endpoint, ...]:
         return self.seeds
-
-
-class NameProvider(_StaticProvider):
-    """A provider of one name, which stands for a changing set of hosts."""
 
 
 @dataclass(frozen=True)
@@ -195,7 +193,7 @@ def count_majority(provider: SeedProvider | None) -> int:
     """Return a majority of a fixed list of seeds. Raise :class:`SettingsError` for a list that can change."""
     if provider is None:
         return 1
-    if type(provider) is _StaticProvider:
+    if isinstance(provider, _StaticProvider) and not provider.is_changing:
         return classic_quorum(len(set(map(normalize_address, provider.seeds))))
     raise SettingsError(
         "bootstrap_expect",
