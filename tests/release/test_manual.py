@@ -77,9 +77,12 @@ CHANGELOG = f"""
 - Drop `--old`, and write:
 
   ```diff
+   start()
   -f(a)
   +f(a, b)
-   g()
+  ```
+
+  ```diff
   -, c=1
   ```
 
@@ -97,7 +100,7 @@ CHANGELOG = f"""
 
 def test_only_the_required_actions_since_the_last_release_are_steps():
     actions = read_actions(CHANGELOG)
-    assert upgrade("x = f(a) + g() + h(0, c=1)", actions) == "x = f(a, b) + g() + h(0)"
+    assert upgrade("start()\nf(a) + f(a) + h(0, c=1)", actions) == "start()\nf(a, b) + f(a) + h(0)"
     old = "## `m.f`\n```py\ndef f(size: int)\n```\n## `m.k`\n## `run`\n| `--old, --older N` | x |\n"
     new = "## `m.f`\n```py\ndef f()\n```\n## `run`\n"
     assert find_unannounced(old, new, actions) == [("`m.f`", "size"), ("`m.k`", "k"), ("`run`", "--older")]

@@ -1,7 +1,7 @@
 """The changelog's upgrade steps since the last release, in a form that can be applied to a program."""
 
 import re
-from itertools import groupby
+from textwrap import dedent
 
 from scripts.releases import LAST
 from scripts.uv import ROOT
@@ -13,21 +13,12 @@ def read_actions(changelog=None):
     return "".join(re.findall(r"^### Required actions\n(.*?)(?=^##+ |\Z)", newer, re.MULTILINE | re.DOTALL))
 
 
-def find_edits(actions):
-    """Yield the old and the new text of each run of ``-`` and ``+`` lines in the ``diff`` blocks."""
-    for indent, block in re.findall(r"^( *)```diff\n(.*?)^\1```", actions, re.MULTILINE | re.DOTALL):
-        lines = [line.removeprefix(indent) for line in block.splitlines()]
-        runs = [
-            (sign, "\n".join(line[1:] for line in run)) for sign, run in groupby(lines, lambda line: line[:1])
-        ]
-        for (sign, old), (next_sign, new) in zip(runs, [*runs[1:], ("", "")], strict=True):
-            if sign == "-":
-                yield old, new if next_sign == "+" else ""
-
-
 def upgrade(code, actions):
-    """Edit a program or a command as the steps say."""
-    for old, new in find_edits(actions):
+    """Edit a program or a command: each ``diff`` block replaces its old text, wherever that occurs."""
+    for _, block in re.findall(r"^( *)```diff\n(.*?)^\1```", actions, re.MULTILINE | re.DOTALL):
+        lines = dedent(block).splitlines()
+        old, new = ("\n".join(line[1:] for line in lines if line[:1] != other) for other in "+-")
+        assert old, f"this step does not say where it applies:\n{block}"
         code = code.replace(old, new)
     return code
 
@@ -40,7 +31,8 @@ def find_names(page):
         names = re.findall(r"(\w+)(?=: |=|\()", signatures) + re.findall(r"^`.*?([\w-]+)`$", heading)
         for cell in re.findall(r"^\| `(.+?)` \|", text, re.MULTILINE):
             names += re.findall(r"--[\w-]+", cell) or [cell]
-        found |= {(heading, name) for name in names}
+        # a heading in prose only groups the names of its page
+        found |= {(heading if heading.startswith("`") else "", name) for name in names}
     return found
 
 
