@@ -1,7 +1,7 @@
 """Runs an APScheduler 3 scheduler on one replica. Await ``run_on_one_member`` in all of them.
 
 APScheduler does not record its runs in the cluster, so a run that is due during a failover may be skipped or
-repeated. ``cancel_tasks=True`` ends the running jobs of an ``AsyncIOScheduler`` when the singleton moves.
+repeated. The running jobs of an ``AsyncIOScheduler`` are cancelled when the singleton moves.
 Jobs on threads cannot be cancelled, and may overlap with the next owner's.
 """
 
@@ -21,7 +21,7 @@ async def run_on_one_member(cluster: rapid.Cluster, scheduler: Any) -> None:
 
     scheduler.start(paused=True)
     try:
-        async with rapid.singleton(cluster, lead, name="apscheduler", exclusive=True, cancel_tasks=True):
+        async with rapid.singleton(cluster, lead, name="apscheduler"):
             await asyncio.Event().wait()
     finally:
         scheduler.shutdown(wait=False)

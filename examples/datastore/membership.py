@@ -16,7 +16,9 @@ async def follow(
     Versions of views only grow, and each has one leader: they are the store's terms. A leader that is
     cut off may go on for a while; the servers take nothing of it once they know a higher term.
     """
-    async with rapid.singleton(cluster, lambda token: server.serialise(token.version), role="store"):
+    async with rapid.singleton(
+        cluster, lambda token: server.serialise(token.version), role="store", exclusive=False
+    ):
         async for change in cluster.changes():
             match change:
                 case rapid.ViewChange(view=view) | rapid.ViewGap(view=view):

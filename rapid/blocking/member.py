@@ -194,7 +194,7 @@ class Cluster:
         where: Where | None = None,
         name: str = "",
         oldest: bool = False,
-        require_quorum: bool = False,
+        require_quorum: bool = True,
     ) -> bool:
         """As :meth:`rapid.Cluster.is_leader`; it never blocks."""
         return self._cluster.is_leader(

@@ -62,7 +62,7 @@ class ThreadBlock:
 
 
 class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blocking.singleton(...)
-    """Run a function on the leader only: ``with blocking.singleton(cluster, run):``.
+    """Run a function on one member: ``with blocking.singleton(cluster, run):``.
 
     This is :class:`rapid.singleton` for threads: ``run(token, stop)`` is called on a thread of its own, by
     the same rules. A thread cannot be cancelled, so ``run`` must return soon after ``stop`` is set::
@@ -71,9 +71,8 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
             while not stop.wait(60.0):
                 send_reports(token)
 
-    With ``exclusive=True``, ``stop`` is set in time before the lease ends. A function that runs for longer
-    is logged and counted in ``stats`` as ``exclusive_overruns``. Before a step that cannot be undone, call
-    ``cluster.lease.check()``.
+    ``stop`` is set in time before the lease ends. A function that runs for longer is logged and counted in
+    ``stats`` as ``exclusive_overruns``. Before a step that cannot be undone, call ``cluster.lease.check()``.
 
     Args:
         cluster: The member, which must have started when the context is entered.
@@ -82,12 +81,12 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         role: See :class:`rapid.singleton` for this argument and the following ones.
         where: Only members for which this returns True are eligible. It is called on the thread of the
             context.
-        name: The name of the election. Each name has its own leader.
-        stop_on_quorum_lost: Whether ``stop`` is set when the quorum is lost.
+        name: The name of the election. Each name has its own owner.
+        stop_on_quorum_lost: Whether ``stop`` is set when the quorum is lost. False needs
+            ``exclusive=False``.
         retry: Seconds before ``run`` is retried after an exception. The delay doubles with each failure, up
             to 32 times this value. With None there is no retry, and the context raises the exception on exit.
-        grace: Seconds that ``run`` may take to return once ``stop`` is set. With ``exclusive`` it has until
-            the lease ends.
+        grace: With ``exclusive=False``, the seconds that ``run`` may take to return once ``stop`` is set.
         exclusive: Whether to guarantee that ``run`` runs on at most one member.
         handle: ``handle(payload, token) -> bytes`` answers :meth:`call`, on a thread for each call.
         drain: Takes the same arguments as ``run``, and is called before ``run`` is told to stop.
@@ -117,7 +116,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         stop_on_quorum_lost: bool = True,
         retry: Duration | None = 1.0,
         grace: Duration = 5.0,
-        exclusive: bool = False,
+        exclusive: bool = True,
         handle: Callable[[bytes, FencingToken], bytes] | None = None,
         drain: Callable[[FencingToken, threading.Event], object] | None = None,
         save: Callable[[], bytes | None] | None = None,
@@ -283,7 +282,7 @@ def on_thread(name: str, function: Callable[..., object] | None, *, stops: bool 
 
 
 class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with blocking.schedule(...)
-    """Run a periodic job on one member: ``with blocking.schedule(cluster, job, every=60):``.
+    """Run a periodic job on one member: ``with blocking.schedule(cluster, job, name="a", every=60):``.
 
     This is :class:`rapid.schedule` for threads, with the same arguments. ``job(tick, token)`` is called on a
     thread of its own. A long-running job should accept a third argument, ``stop``: a ``threading.Event`` that
@@ -308,7 +307,7 @@ class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with bloc
         handoff_timeout: Duration = 10.0,
     ) -> None:
         from rapid._features.scheduling import block as scheduling
-        from rapid._features.scheduling.job import choose_name
+        from rapid._features.scheduling.job import require_name
         from rapid._features.work.on_thread import OnThread, requires_arguments
 
         member, instead = unwrap(cluster), "a function that takes a tick and a token"
@@ -319,7 +318,7 @@ class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with bloc
             OnThread("job", job, instead, stops=stops),
             every=every,
             cron=cron,
-            name=choose_name(name, job),
+            name=require_name(name, job),
             timezone=timezone,
             max_lateness=max_lateness,
             timeout=timeout,

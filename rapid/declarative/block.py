@@ -74,7 +74,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
         hung_after: Duration = 10.0,
         move_when_hung: bool = False,
         successor_timeout: Duration | None = None,
-        cancel_tasks: bool = False,
+        cancel_tasks: bool = True,
     ) -> None:
         super().__init__(
             cluster,
@@ -139,7 +139,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
             if self._rules is not None:
                 await asyncio.to_thread(self._rules.validate)
                 # the offer makes this member eligible; planning needs no lease, so it does not wait for one
-                offer = singleton(self._member, _stay_solver, name=self._planner.solver_name, exclusive=True)
+                offer = singleton(self._member, _stay_solver, name=self._planner.solver_name)
                 await stack.enter_async_context(offer)
                 loops.append(self._planner.lead)
             await super().__aenter__()

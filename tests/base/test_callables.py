@@ -70,7 +70,7 @@ PLAIN = [
     ("handle", lambda member, f: blocking.messages(member, "a", f)),
     ("missed", lambda member, f: blocking.messages(member, "a", fine, missed=f)),
     *((field, lambda member, f, field=field: member.watch(**{field: f})) for field in WATCH),
-    *(work(blocking.singleton, field, exclusive=True) for field in WORK),
+    *(work(blocking.singleton, field) for field in WORK),
     *(work(blocking.shards, field, 1) for field in WORK),
 ]
 AWAITED = [
@@ -81,7 +81,7 @@ AWAITED = [
     ("job", lambda member, f: rapid.schedule(member, f, every=1, name="a")),
     ("handle", lambda member, f: rapid.messages(member, "a", f)),
     *((field, lambda member, f, field=field: member.watch(**{field: f})) for field in WATCH),
-    *(work(rapid.singleton, field, exclusive=True) for field in WORK),
+    *(work(rapid.singleton, field) for field in WORK),
     *(work(rapid.shards, field, 1) for field in WORK),
 ]
 

@@ -276,7 +276,7 @@ async def test_people_see_no_line_for_a_view_that_only_is_a_tick(network):
     member = await network.add()
     reports = []
     member.subscribe(lambda change: reports.append(as_report(change)))
-    async with rapid.schedule(member, job, every=2):
+    async with rapid.schedule(member, job, name="job", every=2):
         await network.until(lambda: len(reports) > 4)
         other = await network.add()
         await member.wait_for(2)

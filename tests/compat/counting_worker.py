@@ -91,7 +91,7 @@ async def main(options, activities):
     async with (
         cluster,
         rapid.shards(cluster, SHARDS, name="counters", **functions) as block,
-        rapid.schedule(cluster, report, every=PERIOD),
+        rapid.schedule(cluster, report, name="report", every=PERIOD),
     ):
         await asyncio.gather(call_until(ending, block), *(each(cluster, ending) for each in activities))
 

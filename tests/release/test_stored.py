@@ -97,7 +97,7 @@ async def test_a_voter_resumes_the_schedule_and_the_plan_in_its_state_file(relea
         rapid.Cluster(address, settings=rapid.Settings.local(), state=path) as cluster,
         # without a database, only the stored plan can name the shards
         placed_shards(cluster, work),
-        rapid.schedule(cluster, report, every=PERIOD, max_lateness=PERIOD),
+        rapid.schedule(cluster, report, name="report", every=PERIOD, max_lateness=PERIOD),
         asyncio.timeout(60),
     ):
         assert cluster.view.cluster_id == stored["state-work.sqlite"]["cluster_id"]

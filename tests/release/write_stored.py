@@ -177,7 +177,7 @@ async def write_work(folder):
         ):
             while len(block.running) < 4:  # noqa: ASYNC110 (no event tells of it)
                 await asyncio.sleep(0.05)
-            async with rapid.schedule(cluster, report, every=PERIOD):
+            async with rapid.schedule(cluster, report, name="report", every=PERIOD):
                 tick = await ticks.get()
                 shutil.copy(f"{scratch}/state", folder / "state-work.sqlite")
             shards = sorted(block.running)

@@ -98,9 +98,9 @@ async def _enter(block):
 @pytest.mark.parametrize(
     "use",
     [
-        lambda cluster: _enter(rapid.singleton(cluster, fail, exclusive=True)),
+        lambda cluster: _enter(rapid.singleton(cluster, fail)),
         lambda cluster: _enter(rapid.shards(cluster, 2, fail)),
-        lambda cluster: _enter(rapid.schedule(cluster, fail, every=2)),
+        lambda cluster: _enter(rapid.schedule(cluster, fail, name="fail", every=2)),
         _call,
         _publish,
     ],

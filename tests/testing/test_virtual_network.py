@@ -36,7 +36,7 @@ async def test_a_job_fails_over_and_a_killed_one_does_not_clean_up(network) -> N
             finally:
                 steps.append(("ended", cluster))
 
-        async with rapid.singleton(cluster, job, exclusive=True):
+        async with rapid.singleton(cluster, job):
             await asyncio.Event().wait()
 
     await network.start(3, app=app)
@@ -58,7 +58,7 @@ async def test_a_block_that_the_test_enters_dies_with_its_member(network) -> Non
     async with AsyncExitStack() as blocks:
         for member in members:
             job = lambda token, member=member: tick(network, times[member])  # noqa: E731 - binds the member
-            await blocks.enter_async_context(rapid.singleton(member, job, exclusive=True))
+            await blocks.enter_async_context(rapid.singleton(member, job))
         await asyncio.sleep(10)
         first = max(members, key=lambda member: times[member][-1:])
         await network.crash(first)
@@ -111,7 +111,7 @@ async def test_a_task_that_work_spawns_elsewhere_is_not_under_its_lease(network)
         spawned.append(network.spawn(network.address(), asyncio.sleep(30, "done")))
         await asyncio.Event().wait()
 
-    async with rapid.singleton(a, job, exclusive=True):
+    async with rapid.singleton(a, job):
         await network.until(lambda: spawned)
         network.block(a, 10)
         assert await spawned[0] == "done"

@@ -171,5 +171,8 @@ class Body:
     def report_survivor(self, task: Task, created_at: str, seconds: float) -> None:
         self._service.tasks.survived(self._claim.name, task, created_at, seconds, f"; {OPTION}")
 
+    def report_cancelled(self, task: Task, created_at: str) -> None:
+        """Say nothing: the tasks of a lock's body are cancelled only on request."""
+
     def report_late_task(self, task: Task, created_at: str) -> None:
         self._service.tasks.came_late(self._claim.name, task, created_at)

@@ -184,13 +184,7 @@ class Service(LockBlock):
             stack.callback(asyncio.create_task(self._follow(changes, views, offer)).cancel)
             try:
                 # without state, so the singleton begins only when all earlier removals are safe
-                async with singleton(
-                    self._cluster,
-                    lambda token: Grantor(views).run(token),
-                    name=views.name,
-                    exclusive=True,
-                    cancel_tasks=True,
-                ):
+                async with singleton(self._cluster, lambda token: Grantor(views).run(token), name=views.name):
                     self._started.set_result(None)
                     await claims.changed.until(lambda: claims.end, inf)
                     if not claims.list_held():

@@ -145,12 +145,12 @@ class ScheduledJob:
         return to_datetime(tick, self._zone).isoformat()
 
 
-def choose_name(name: str | None, job: object) -> str:
-    """Return the name of a schedule: the given one, or that of its job."""
+def require_name(name: str | None, job: object) -> str:
+    """Return the name of a schedule, or raise :class:`SettingsError` with the name to pass."""
     if name is None:
-        name = getattr(job, "__name__", "")
-        if not name.isidentifier():
-            raise SettingsError("name", f"missing, and {job!r} has no name to use; pass name=")
+        own = getattr(job, "__name__", "")
+        advice = f"the function's present name, name={own!r}," if own.isidentifier() else "name="
+        raise SettingsError("name", f"missing; pass {advice} and keep it when you rename the function")
     if not isinstance(name, str) or not name.isprintable() or not 0 < len(name) <= NAME_LIMIT:
         raise SettingsError("name", f"{name!r:.120}: expected 1 to {NAME_LIMIT} printable characters")
     return name

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import tzinfo
 from logging import WARNING
-from typing import TYPE_CHECKING
 
 from rapid._base.arguments import require_number
 from rapid._base.log import log
@@ -14,15 +13,18 @@ from rapid._member.ticks.zones import describe_zone, load_zone
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError
 
-if TYPE_CHECKING:
-    pass
-
 YEAR = 366 * 86400
 
 
+def _read_seconds(field: str, value: Duration) -> float:
+    if isinstance(value, bool):  # it would count as 1 or 0 seconds
+        raise SettingsError(field, f"expected a duration, such as '5m', got {value}")
+    require_number(field, seconds := to_seconds(field, value))
+    return seconds
+
+
 def read_duration(field: str, value: Duration) -> float:
-    seconds = to_seconds(field, value)
-    require_number(field, seconds)
+    seconds = _read_seconds(field, value)
     if not 0 < seconds <= YEAR:
         raise SettingsError(field, f"must be greater than 0 and at most a year, got {seconds} s")
     return seconds
@@ -43,14 +45,16 @@ def create_ticks(
                 )
         ticks = CronTicks(cron, zone)
         if (problem := find_long_step(cron)) is not None:
-            _warn(name, problem, "for a period use every=")
+            remedy = "for a period use every="
+            log.report(
+                WARNING, "a schedule has a doubtful argument", schedule=name, reason=problem, remedy=remedy
+            )
         return ticks, zone
     if every is None:
         raise SettingsError("every", "missing; give every=SECONDS or cron='*/5 * * * *'")
     if isinstance(every, str) and (every.startswith("@") or "*" in every):
         raise SettingsError("every", f"{every!r:.120} is a cron expression; pass it as cron=")
-    seconds = to_seconds("every", every)
-    require_number("every", seconds)
+    seconds = _read_seconds("every", every)
     if not shortest <= seconds <= YEAR:
         raise SettingsError(
             "every",
@@ -58,15 +62,3 @@ def create_ticks(
             f" {seconds} s",
         )
     return PeriodicTicks(seconds), zone
-
-
-def warn_of_flags(name: str, **durations: object) -> None:
-    """Warn about each bool that is passed as a duration, since Python treats it as 1 or 0 seconds."""
-    for field, value in durations.items():
-        if isinstance(value, bool):
-            _warn(name, f"{field}={value} means {value:d} s", f"give {field} a duration, such as '5m'")
-
-
-def _warn(name: str, reason: str, remedy: str) -> None:
-    # not an error, because programs of 0.2.0 run with these arguments
-    log.report(WARNING, "a schedule has a doubtful argument", schedule=name, reason=reason, remedy=remedy)

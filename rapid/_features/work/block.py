@@ -85,7 +85,7 @@ class Block(Generic[Key]):
 
     def _create_offer(self, services: Services) -> Offer | None:
         job, assignment = self._job, self._assignment
-        if not (job.exclusive and job.works):
+        if not job.works:
             return None
         items = rule = ""
         if isinstance(assignment, Assignment):
@@ -112,7 +112,7 @@ class Block(Generic[Key]):
     async def _call(self, item: Key, payload: bytes, seconds: float | None) -> bytes:
         state = self._require_entered().state
         if not self._job.exclusive:
-            raise StateError("only an exclusive singleton accepts calls; pass exclusive=True")
+            raise StateError("only an exclusive singleton accepts calls; remove exclusive=False")
         require_timeout(seconds)
         payload, seconds = check_bytes("the payload", payload), inf if seconds is None else seconds
         if asyncio.get_running_loop() is state.loop:

@@ -348,6 +348,10 @@ class Guard:
                 self._adopt(watch)
                 watch.has_heard = watch.is_cleaning_up
                 if not watch.has_heard:
+                    # a group's task may only be ahead of the group, whose own cancellation is under way
+                    is_in_group = self._is_in_cancelled_group(watch) or (watch.group and not self._is_ending)
+                    if self._cancel_tasks and not is_in_group:
+                        self._owner.report_cancelled(watch.task, watch.created_at)
                     watch.cancel()
                     watch.is_ahead = True
 

@@ -69,6 +69,8 @@ class Job(Generic[Key]):
         _require_seconds("grace", self.grace, 86400, "a day")
         require_flag("stop_on_quorum_lost", self.stop_on_quorum_lost)
         require_bool("exclusive", self.exclusive)
+        if self.exclusive and not self.stop_on_quorum_lost:
+            raise SettingsError("stop_on_quorum_lost", "a lease needs a quorum; also pass exclusive=False")
         require_bool("move_when_hung", self.move_when_hung)
         if self.move_after is not None:
             require_whole("move_after", self.move_after, 1)
@@ -77,9 +79,9 @@ class Job(Generic[Key]):
                     "move_after",
                     "not allowed with retry=None, because the first failure then ends the context",
                 )
-        for field in ("handle", "drain", "save", "restore", "move_after", "move_when_hung", "cancel_tasks"):
+        for field in ("handle", "drain", "save", "restore", "move_after", "move_when_hung"):
             if getattr(self, field) and not self.exclusive:
-                raise SettingsError(field, "this option needs a lease; pass exclusive=True")
+                raise SettingsError(field, "this option needs a lease; remove exclusive=False")
             if getattr(self, field) and not self.works:
                 raise SettingsError(
                     field,
@@ -104,6 +106,11 @@ class Job(Generic[Key]):
     def works(self) -> bool:
         """Whether this member can own items. Otherwise it only looks up and calls their owners."""
         return self.run is not None or self.handle is not None
+
+    @property
+    def is_guarded(self) -> bool:
+        """Whether the functions run under a guard, which enforces the lease and ends their tasks."""
+        return self.exclusive or self.cancel_tasks
 
     @property
     def stateful(self) -> bool:

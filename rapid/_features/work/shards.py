@@ -80,9 +80,9 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         successor_timeout: Seconds for which the last owner of a shard keeps its saved state, waiting for
             another member to enter the context. By default the owner waits 1 s, and only if other members
             stay in the cluster.
-        cancel_tasks: Whether to cancel all tasks started by your functions when the lease expires or the
-            shard moves, including tasks that their timers create later. By default only the tasks that they
-            await are cancelled; see :class:`Lease`.
+        cancel_tasks: Whether the tasks that your functions have started end with the shard, including tasks
+            that their timers create later. With False, only the tasks that they await are cancelled, and the
+            others run beside the next owner; see :class:`Lease`.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -112,7 +112,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         hung_after: Duration = 10.0,
         move_when_hung: bool = False,
         successor_timeout: Duration | None = None,
-        cancel_tasks: bool = False,
+        cancel_tasks: bool = True,
     ) -> None:
         lease = read_lease(cluster)
         job = Job(

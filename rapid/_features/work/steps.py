@@ -24,12 +24,14 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import os
 import sys
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context, ContextVar, copy_context
 from functools import cache, partial
 from logging import WARNING
+from pathlib import Path
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol, TypeVar, cast
 from weakref import WeakSet, finalize, ref
@@ -46,6 +48,7 @@ _AWAITED = {CoroutineType: "cr_await", GeneratorType: "gi_yieldfrom", AsyncGener
 _FRAME = {CoroutineType: "cr_frame", GeneratorType: "gi_frame", AsyncGeneratorType: "ag_frame"}
 _PLUMBING = ("asyncio.tasks", "asyncio.taskgroups", "asyncio.base_events", "anyio.", "rapid.testing.engine.")
 """Modules that create tasks on behalf of their callers."""
+_LIBRARIES = (str(Path(asyncio.__file__).parents[1]), str(Path(__file__).parents[2]) + os.sep)
 _ANYIO_BACKEND = "anyio._backends._asyncio"
 
 
@@ -396,7 +399,17 @@ def find_creator() -> tuple[str, asyncio.TaskGroup | None]:
         frame = frame.f_back
     if frame.f_globals.get("__name__") in ("asyncio.events", "asyncio.runners") or not frame.f_back:
         return "a callback or a thread", group
-    return f"{frame.f_code.co_filename}:{frame.f_lineno}", group
+    caller = frame  # if a client library starts the task, the application's own line says more
+    while caller.f_back and _is_installed(caller.f_code.co_filename):
+        caller = caller.f_back
+    lines = (f"{one.f_code.co_filename}:{one.f_lineno}" for one in dict.fromkeys((frame, caller)))
+    return ", called from ".join(lines) if caller.f_back else next(lines), group
+
+
+@cache
+def _is_installed(path: str) -> bool:
+    """Return whether a source file belongs to Python, to an installed package or to this library."""
+    return path.startswith(_LIBRARIES) or "-packages" in path
 
 
 def is_cancellation(error: object, before: BaseException | None = None) -> bool:

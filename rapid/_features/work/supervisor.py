@@ -79,7 +79,7 @@ class Supervisor(Generic[Key]):
         services: The member.
         job: The functions and options of the context.
         assignment: The owners of the items, or the function that places them.
-        offer: The context's offer; None if the context owns no items or needs no lease.
+        offer: The context's offer; None if the context owns no items.
     """
 
     def __init__(
@@ -121,7 +121,7 @@ class Supervisor(Generic[Key]):
     def enter(self) -> None:
         """Announce the offer and begin to follow the views."""
         state, client, assignment = self.state, self._client, self._assignment
-        if self.offer is not None:
+        if self.offer is not None and self._job.is_guarded:
             # patch the loop now, so that its self-test has finished when the work begins
             intercept_steps(state.loop, state.services)
         handlers = Handlers(state, self._reporter, self._terms, self._last_ending)
@@ -130,8 +130,9 @@ class Supervisor(Generic[Key]):
         if not isinstance(assignment, Assignment):
             self._changes = PlacedChanges(self._changes, assignment, self._job, self._reporter)
         client.register_block(self)
-        if self.offer is not None:
+        if state.needs_lease:
             client.acquire(self)
+        if self.offer is not None:
             state.announce().add_done_callback(self._check_announcement)
         self._reporter.start()
         self._main = state.main = start_task(state.loop, self._run())
@@ -175,7 +176,7 @@ class Supervisor(Generic[Key]):
 
     @property
     def offer(self) -> Offer | None:
-        """The context's offer; None if it owns no items or needs no lease."""
+        """The context's offer; None if it owns no items."""
         return self.state.offer
 
     def on_renewed(self, event: LeaseRenewed) -> None:
@@ -356,7 +357,7 @@ class Supervisor(Generic[Key]):
             if terms:
                 self._spawn(self._start_handoffs(terms, clock() + self._job.handoff_timeout))
             return
-        if terms and self.offer is not None and not state.stopped:
+        if terms and state.needs_lease and not state.stopped:
             # no next owner begins before all members have installed the view, so work on until then
             deadline = clock() + GOES_ON * (terms[0].lease.remaining - state.margin)
             await state.changed.until(lambda: state.renewal and state.renewal.installed, deadline)
@@ -409,7 +410,7 @@ class Supervisor(Generic[Key]):
         """Once all work on moved items has ended, tell the lease client, so that new owners may start."""
         if not self._ending:
             self.state.changed.fire()
-            if self.offer is not None and (view := self.state.view) is not None:
+            if self.state.needs_lease and (view := self.state.view) is not None:
                 self._client.release(self, view.cluster_id, view.version)
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
@@ -472,6 +473,8 @@ class Supervisor(Generic[Key]):
         if not (state.owned or self._ending or has_other_offers):
             return False
         announced = state.announce()
+        if not state.needs_lease:
+            return False  # it stops at once, since the next owner would not wait for it
         if self._client.has_many_blocks and self._job.save is None and not self._leaves:
             return False  # contexts exit one after the other, and each would wait for a view of its own
         announced.add_done_callback(lambda _: state.call_soon(state.changed.fire))
@@ -524,7 +527,7 @@ class Supervisor(Generic[Key]):
                 late[0].add_done_callback(self._give_up_lease)
                 return
             self._close(term)
-        if self.offer is not None:
+        if self.state.needs_lease:
             self._client.give_up(self, self.state.last_owned)
         self._reporter.stop()
         self._client.unregister_block(self)

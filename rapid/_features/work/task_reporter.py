@@ -14,6 +14,10 @@ if TYPE_CHECKING:
 
 SURVIVOR_INTERVAL = 10.0
 """The minimum seconds between two warnings about cancelled tasks that are stuck at the same line."""
+PROCESS_WIDE = (
+    "start a task that serves the whole process outside the work, or with asyncio.create_task(coroutine,"
+    " context=contextvars.Context()); open a shared client or pool in the same way"
+)
 
 
 class TaskReporter:
@@ -23,6 +27,7 @@ class TaskReporter:
         self._services = services
         self._block = block
         self._has_strays = self._has_late_tasks = False
+        self._cancelled_from: set[str] = set()
         self._survived_at: dict[str, float] = {}
 
     def strayed(self, item: object, task: Task, created_at: str) -> None:
@@ -37,8 +42,21 @@ class TaskReporter:
                 item=str(item),
                 task=repr(task),
                 created_at=created_at,
-                remedy="await the task, or pass cancel_tasks=True; ignore this if the task is meant to"
-                " outlive the work",
+                remedy=f"await the task, or pass cancel_tasks=True; {PROCESS_WIDE}",
+            )
+
+    def cancelled(self, item: object, task: Task, created_at: str) -> None:
+        """Warn, once for each line that starts them, of tasks that are cancelled because their work ends."""
+        if created_at not in self._cancelled_from:
+            self._cancelled_from.add(created_at)
+            log.report(
+                WARNING,
+                "a task is cancelled with the shard or singleton that started it",
+                block=self._block,
+                item=str(item),
+                task=repr(task),
+                created_at=created_at,
+                remedy=f"end the work's own tasks in a TaskGroup or in `finally`; {PROCESS_WIDE}",
             )
 
     def survived(self, item: object, task: Task, created_at: str, seconds: float, advice: str = "") -> None:
@@ -83,5 +101,5 @@ class TaskReporter:
                 item=str(item),
                 task=repr(task),
                 created_at=created_at,
-                remedy="stop the work's timers, schedulers and servers in `finally`",
+                remedy=f"stop the work's timers, schedulers and servers in `finally`; {PROCESS_WIDE}",
             )

@@ -117,14 +117,14 @@ class Term(Generic[Key]):
 
     def unfinished(self) -> list[End]:
         """Return futures for the end of each task that still works on the item, earlier terms included."""
-        guarded = self._guarded
+        guarded = self._guarded if self.block.job.exclusive else {}  # only a lease limits the wait
         ends = [guarded[task].expect_end(task) if task in guarded else task for task in self.tasks]
         return [end for end in (*self._earlier, *ends) if not end.done()]
 
     def finish(self) -> list[End]:
         """Return futures for the end of the tasks that must stop before another member may start the item.
 
-        Once the functions have ended, this cancels the background tasks that may not outlive them, as under
+        Once the functions have ended, this cancels the background tasks that may not outlive them, under
         ``cancel_tasks``, and returns futures for those.
         """
         return self.unfinished() or ([] if self._guard is None else self._guard.end_tasks())
@@ -158,10 +158,11 @@ class Term(Generic[Key]):
 
         ``origin`` is given only for a request handler, and says where its chain of nested calls began.
         """
-        if not self.block.job.exclusive:
+        if not self.block.job.is_guarded:
             return await _invoke(function, self.item, *arguments)
-        current.set(self.lease)
-        find_origin.set(self._find_own_origin if origin is None else lambda: origin)
+        if self.block.job.exclusive:
+            current.set(self.lease)
+            find_origin.set(self._find_own_origin if origin is None else lambda: origin)
         task = asyncio.current_task()
         assert task is not None, "each function has a task"
         if self._guard is None or self._guard.is_over:
@@ -269,6 +270,9 @@ class Term(Generic[Key]):
 
     def report_survivor(self, task: Task, created_at: str, seconds: float) -> None:
         self.reporter.tasks.survived(self.item, task, created_at, seconds)
+
+    def report_cancelled(self, task: Task, created_at: str) -> None:
+        self.reporter.tasks.cancelled(self.item, task, created_at)
 
     def report_late_task(self, task: Task, created_at: str) -> None:
         self.reporter.tasks.came_late(self.item, task, created_at)

@@ -36,6 +36,9 @@ class Owner(Protocol):
     def report_survivor(self, task: Task, created_at: str, seconds: float) -> None:
         """Report a task that is still running although it was cancelled and awaited for ``seconds``."""
 
+    def report_cancelled(self, task: Task, created_at: str) -> None:
+        """Report a background task that the work has left running, and that is cancelled with it."""
+
     def report_late_task(self, task: Task, created_at: str) -> None:
         """Report a task that is cancelled because it was created after the work had ended."""
 

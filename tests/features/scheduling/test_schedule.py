@@ -196,10 +196,10 @@ class Search(Billing):
 @virtual
 async def test_a_member_refuses_a_second_job_under_a_name(network):
     [member], billing = await network.start(1), Billing()
-    async with rapid.schedule(member, billing.cleanup, every=2):
+    async with rapid.schedule(member, billing.cleanup, name="cleanup", every=2):
         with pytest.raises(rapid.StateError, match="its own name="):
-            await rapid.schedule(member, Billing().cleanup, every=2).__aenter__()
-        async with rapid.schedule(member, billing.cleanup, every=3):
+            await rapid.schedule(member, Billing().cleanup, name="cleanup", every=2).__aenter__()
+        async with rapid.schedule(member, billing.cleanup, name="cleanup", every=3):
             await network.until(lambda: len(billing.ticks) > 3)
     assert all(tick.timestamp() % 3 == 0 for tick in billing.ticks), "of one job the later rule holds"
 
@@ -210,7 +210,7 @@ async def test_a_name_stays_with_its_job_while_any_member_has_that(network):
     billing, search = Billing(), Search()
 
     async def app(service, cluster):
-        async with rapid.schedule(cluster, service.cleanup, every=2):
+        async with rapid.schedule(cluster, service.cleanup, name="cleanup", every=2):
             await forever()
 
     [first] = await network.start(1, app=partial(app, billing))
@@ -234,7 +234,9 @@ async def test_two_services_that_each_elect_their_own_owner_do_not_share_the_tic
     first, second = Billing(), other()
 
     async def app(service, every, cluster):
-        async with rapid.schedule(cluster, service.cleanup, every=every, role=cluster.me.metadata["role"]):
+        async with rapid.schedule(
+            cluster, service.cleanup, name="cleanup", every=every, role=cluster.me.metadata["role"]
+        ):
             await forever()
 
     await network.add(app=partial(app, first, 2), metadata={"role": "billing"})
@@ -256,7 +258,7 @@ def test_a_blocking_schedule_runs_a_plain_function():
 
     with (
         blocking.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster,
-        blocking.schedule(cluster, job, every=timedelta(seconds=0.3), timezone="Asia/Tokyo"),
+        blocking.schedule(cluster, job, name="job", every=timedelta(seconds=0.3), timezone="Asia/Tokyo"),
     ):
         assert done.wait(30)
     assert ticks[1] - ticks[0] == timedelta(seconds=0.3)
@@ -272,7 +274,7 @@ def test_a_blocking_job_is_stopped_at_its_timeout_and_its_record_can_be_deleted(
         stops.release()
 
     with blocking.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster:
-        with blocking.schedule(cluster, job, every="300ms", timeout="50ms"):
+        with blocking.schedule(cluster, job, name="job", every="300ms", timeout="50ms"):
             assert all(stops.acquire(timeout=30) for _ in range(2))
         assert cluster.stats["ticks_timed_out"]
         assert [status.rule for status in cluster.schedules()] == ["every 0.3 s"]
@@ -354,19 +356,21 @@ async def job(tick, token):
         ({"every": 60, "max_lateness": 0}, "max_lateness"),
         ({"every": 60, "at_least_once": "no"}, "at_least_once"),
         ({"every": 60, "name": ""}, "expected 1 to 100 printable characters"),
-        ({"every": 60, "job": lambda tick, token: job(tick, token)}, "pass name="),
+        ({"every": 60, "name": None, "job": lambda tick, token: job(tick, token)}, "pass name="),
+        ({"every": 60, "name": None}, "pass the function's present name, name='job'"),
+        ({"every": True}, "every: expected a duration"),
+        ({"every": 5, "timeout": True}, "timeout: expected a duration"),
+        ({"every": 5, "handoff_timeout": True}, "handoff_timeout: expected a duration"),
     ],
 )
 async def test_bad_arguments_are_refused_by_name(arguments, message):
     with pytest.raises(rapid.SettingsError, match=message):
-        rapid.schedule(rapid.Cluster("127.0.0.1:0"), **{"job": job, **arguments})
+        rapid.schedule(rapid.Cluster("127.0.0.1:0"), **{"job": job, "name": "job", **arguments})
 
 
 @pytest.mark.parametrize(
     ("arguments", "is_doubtful"),
     [
-        ({"every": True}, True),
-        ({"every": 5, "timeout": True}, True),
         ({"cron": "*/90 * * * *"}, True),
         ({"cron": "0 */36 * * *"}, True),
         ({"cron": "0 0 * * */14"}, True),
@@ -381,7 +385,7 @@ async def test_a_doubtful_argument_is_warned_of_and_the_schedule_runs(network, a
     async def job(tick, token):
         ticks.append(tick)
 
-    async with rapid.schedule(await network.add(), job, **arguments):
+    async with rapid.schedule(await network.add(), job, name="job", **arguments):
         assert bool(logged(network, "a schedule has a doubtful argument")) == is_doubtful
         if "every" in arguments:
             await network.until(lambda: ticks)

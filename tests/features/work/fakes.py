@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import asynccontextmanager
 from unittest.mock import Mock
@@ -27,6 +27,7 @@ from rapid._member.runtime.member_services import MemberServices
 from rapid._member.runtime.options import Options
 from rapid._member.runtime.services.lease_client import LeaseClient
 from rapid.overlay.member import ClusterId
+from rapid.protocol.lease.offers import Offer
 from rapid.protocol.outputs import Installed, LeaseRenewed
 
 ANY = "127.0.0.1:0"
@@ -91,6 +92,22 @@ class Driver:
         self.released = cluster_id, version
 
 
+class SameOffers(Mapping):
+    """The offers of a view in which all members have entered the same contexts as this one."""
+
+    def __init__(self, view: View, lease: LeaseClient) -> None:
+        self._endpoints, self._lease = view.endpoints, lease
+
+    def __getitem__(self, endpoint: Endpoint) -> tuple[Offer, ...]:
+        return tuple(block.offer._replace(active=True) for block in self._lease.blocks if block.offer)
+
+    def __iter__(self) -> Iterator[Endpoint]:
+        return iter(self._endpoints if any(block.offer for block in self._lease.blocks) else ())
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+
 class Stage:
     """A cluster of which the test says what happens."""
 
@@ -119,6 +136,8 @@ class Stage:
 
     def tell(self, *changes: Change) -> None:
         for item in changes:
+            if isinstance(item, ViewChange | ViewGap) and not item.view.follows_offers:
+                object.__setattr__(item.view, "_offers", SameOffers(item.view, self.lease))
             self.feed.publish(item)
             if isinstance(item, ViewChange | ViewGap):
                 installed = Mock(cluster_id=item.view.cluster_id, version=item.view.version, level=4)

@@ -181,8 +181,12 @@ def test_a_task_of_a_group_takes_no_step_without_a_lease(body, kind, fault, eage
     assert not stats.get("exclusive_stray_tasks")
 
 
-def test_a_task_that_is_only_awaited_with_wait_goes_on_and_is_reported():
-    scene, stats, _ = play(as_shard, lambda work: asyncio.wait([asyncio.create_task(swallows_none(work))]))
+def test_a_task_that_is_only_awaited_with_wait_goes_on_only_on_request():
+    def body(work):
+        return asyncio.wait([asyncio.create_task(swallows_none(work))])
+
+    assert not play(as_shard, body)[0].late
+    scene, stats, _ = play(as_shard, body, cancel_tasks=False)
     assert scene.late
     assert stats["exclusive_stray_tasks"] == 1
 
@@ -195,7 +199,7 @@ def test_a_task_with_cancellations_of_its_own_survives_a_slow_clean_up(kind, fau
         Bystander(lambda *_: None, work).start()
         await in_finally([])
 
-    scene, _, _ = play(kind, body, fault)
+    scene, _, _ = play(kind, body, fault, cancel_tasks=False)
     assert scene.late[-1] - scene.late[0] > 2
 
 
@@ -261,7 +265,7 @@ async def test_a_pause_right_after_the_cancellation_is_no_overrun(network):
             finally:
                 asyncio.get_running_loop().call_soon(network.suspend, member)
 
-    async with rapid.singleton(member, run, exclusive=True):
+    async with rapid.singleton(member, run):
         await network.until(lambda: began)
         asyncio.get_running_loop().call_later(10, network.resume, member)
     assert not member.stats["exclusive_overruns"]

@@ -83,7 +83,7 @@ async def test_the_lease_inside_a_handler_belongs_to_its_own_cluster(lab):
     async def handle(payload, token):
         return bytes([mine.lease.valid, mine.lease.token == token, other.lease.valid])
 
-    single = await lab.enter(rapid.singleton(mine, exclusive=True, handle=handle))
+    single = await lab.enter(rapid.singleton(mine, handle=handle))
     assert await single.call(b"", timeout=30) == bytes([True, True, False])
 
 
@@ -99,7 +99,7 @@ def test_a_blocking_singleton_takes_calls_and_hands_off_its_state():
         def restore(saved):
             state.append(saved or b"")
 
-        return blocking.singleton(cluster, exclusive=True, handle=handle, save=state.pop, restore=restore)
+        return blocking.singleton(cluster, handle=handle, save=state.pop, restore=restore)
 
     with Network() as network, blocking.Cluster(network.address(), settings=SETTINGS) as a:
         with blocking.Cluster(network.address(), seeds=[a.endpoint], settings=SETTINGS) as b:
@@ -122,8 +122,8 @@ async def test_a_large_payload_arrives_unchanged_as_bytes(lab, size):
         assert type(payload) is bytes
         return payload
 
-    owner = await lab.enter(rapid.singleton(await lab.network.add(), exclusive=True, handle=echo))
-    caller = await lab.enter(rapid.singleton(await lab.network.add(), exclusive=True))
+    owner = await lab.enter(rapid.singleton(await lab.network.add(), handle=echo))
+    caller = await lab.enter(rapid.singleton(await lab.network.add()))
     payload = lab.network.random.randbytes(size)
     for block in (owner, caller):
         response = await block.call(payload)

@@ -36,7 +36,7 @@ async def as_shard(member, body, **options):
 
 
 async def as_singleton(member, body, **options):
-    async with rapid.singleton(member, lambda _: body(), exclusive=True, **options):
+    async with rapid.singleton(member, lambda _: body(), **options):
         await forever()
 
 
@@ -647,7 +647,7 @@ def test_cancel_tasks_ends_every_task(body, kind, fault, eager):
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("body", STARTERS)
 def test_otherwise_a_stray_is_reported_with_its_origin_and_the_option(body, kind, fault, eager):
-    scene, stats, events = play(kind, body, fault, eager=eager)
+    scene, stats, events = play(kind, body, fault, eager=eager, cancel_tasks=False)
     assert scene.late
     assert stats["exclusive_stray_tasks"] >= 1
     report = next(fields for event, fields in events.items() if "outlives" in event)
@@ -760,7 +760,7 @@ async def test_cancel_tasks_ends_the_tasks_of_sockets_and_threads(starter):
 
     async with rapid.testing.Network() as network:
         (member,) = await network.start(1)
-        async with rapid.singleton(member, lambda _: starter(serve), exclusive=True, cancel_tasks=True):
+        async with rapid.singleton(member, lambda _: starter(serve)):
             await until(lambda: events)
         assert events == ["began", "cancelled"]
 
@@ -911,7 +911,7 @@ async def test_an_asyncio_with_other_internals_is_reported_once_and_work_goes_on
         began.set()
         await waits_in_a_group(None)
 
-    async with rapid.testing.Network() as network, rapid.singleton(await network.add(), run, exclusive=True):
+    async with rapid.testing.Network() as network, rapid.singleton(await network.add(), run):
         await began.wait()
     [warning] = [one for one in caplog.text.splitlines() if "cannot be fully guarded" in one]
     assert changed in warning

@@ -18,7 +18,7 @@ from .fakes import CLUSTER, LOSER, WINNER, Job, Stage, change, following, token,
 
 async def test_the_function_begins_when_the_version_is_settled(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
-    async with rapid.singleton(stage, job, exclusive=True), following(stage) as told:
+    async with rapid.singleton(stage, job), following(stage) as told:
         await until(lambda: told)
         stage.renew(1, 50.0, settled=False)
         await asyncio.sleep(0)
@@ -43,7 +43,7 @@ async def test_a_later_lease_does_not_count_for_work_that_its_version_takes_away
         except asyncio.CancelledError:
             await may_end.wait()
 
-    async with rapid.singleton(stage, run, exclusive=True):
+    async with rapid.singleton(stage, run):
         stage.renew(1, 40.0)
         await until(lambda: leases)
         stage.tell(change(2, WINNER))
@@ -58,7 +58,7 @@ async def test_a_later_lease_does_not_count_for_work_that_its_version_takes_away
 
 async def test_the_function_goes_on_until_all_members_know_its_next_owner(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
-    async with rapid.singleton(stage, job, exclusive=True), following(stage) as told:
+    async with rapid.singleton(stage, job), following(stage) as told:
         stage.renew(1, 90.0)
         await until(lambda: job.running)
         stage.others_follow = False
@@ -78,7 +78,7 @@ async def test_the_function_goes_on_until_all_members_know_its_next_owner(stage:
 async def test_the_function_ends_in_time_though_a_member_does_not_learn_of_its_next_owner(job: Job) -> None:
     stage = Stage(lease=1.0)
     stage.tell(change(1))
-    async with rapid.singleton(stage, job, exclusive=True):
+    async with rapid.singleton(stage, job):
         stage.renew(1, 0.3)
         await until(lambda: job.running)
         ends, stage.others_follow = stage.lease.until, False
@@ -91,7 +91,7 @@ async def test_the_function_ends_in_time_though_a_member_does_not_learn_of_its_n
 async def test_the_function_ends_before_the_lease_and_begins_again_with_the_next(job: Job) -> None:
     stage = Stage(lease=0.4)
     stage.tell(change(1))
-    async with rapid.singleton(stage, job, exclusive=True) as single:
+    async with rapid.singleton(stage, job) as single:
         stage.renew(1, 0.2)
         await until(lambda: job.running)
         ends = stage.lease.until
@@ -118,7 +118,7 @@ async def test_no_step_begins_after_the_lease_though_the_loop_was_blocked() -> N
             steps.append("cancelled")
             raise
 
-    async with rapid.singleton(stage, run, exclusive=True):
+    async with rapid.singleton(stage, run):
         stage.renew(1, 0.1)
         await until(lambda: "cancelled" in steps)
     assert steps == ["one", "cancelled"]
@@ -144,7 +144,7 @@ async def test_no_step_begins_after_the_lease_though_the_wait_before_it_has_fail
             except (TimeoutError, OSError):
                 steps.append("works")
 
-    async with rapid.singleton(stage, run, exclusive=True):
+    async with rapid.singleton(stage, run):
         stage.renew(1, 0.1)
         await until(lambda: steps)
         await asyncio.sleep(0.2)
@@ -167,7 +167,7 @@ async def test_a_lost_lease_ends_the_function_as_a_cancellation_does() -> None:
             time.sleep(0.15)  # noqa: ASYNC251 - like a process that was stopped
             await asyncio.sleep(0)
 
-    async with rapid.singleton(stage, run, exclusive=True, retry=None):
+    async with rapid.singleton(stage, run, retry=None):
         stage.renew(1, 0.1)
         await until(one.locked)
         await until(lambda: not one.locked())
@@ -185,7 +185,7 @@ async def test_a_thread_that_a_function_has_left_behind_has_no_lease(stage: Stag
         await asyncio.Event().wait()
 
     stage.tell(change(1))
-    async with rapid.singleton(stage, run, exclusive=True):
+    async with rapid.singleton(stage, run):
         stage.renew(1, 90.0)
         await until(lambda: leases)
         assert leases[0].valid
@@ -196,7 +196,7 @@ async def test_a_thread_that_a_function_has_left_behind_has_no_lease(stage: Stag
 
 async def test_work_goes_on_after_a_gap_in_which_the_quorum_was_restored(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
-    async with rapid.singleton(stage, job, exclusive=True):
+    async with rapid.singleton(stage, job):
         stage.renew(1, 90.0)
         await until(lambda: job.running)
         stage.tell(QuorumLost(1))
@@ -217,7 +217,7 @@ async def test_a_lease_that_was_renewed_while_the_loop_was_blocked_counts() -> N
         await asyncio.sleep(0)
         steps.append("two")
 
-    async with rapid.singleton(stage, run, exclusive=True):
+    async with rapid.singleton(stage, run):
         stage.renew(1, 0.1)
         await until(lambda: steps)
 
@@ -227,7 +227,7 @@ async def test_work_that_does_not_end_in_time_is_logged_and_counted(job: Job) ->
     stage.tell(change(1))
     job.may_end.clear()
     with capture_logs() as logs:
-        async with rapid.singleton(stage, job, exclusive=True, name="reports"):
+        async with rapid.singleton(stage, job, name="reports"):
             stage.renew(1, 0.4)
             await until(lambda: job.running)
             await until(lambda: "exclusive_overruns" in stage.counts)
@@ -241,7 +241,7 @@ async def test_work_ends_with_a_gap_an_eviction_and_a_lost_quorum(
     stage: Stage, job: Job, end: rapid.Change
 ) -> None:
     stage.tell(change(1))
-    async with rapid.singleton(stage, job, exclusive=True):
+    async with rapid.singleton(stage, job):
         stage.renew(1, 90.0)
         await until(lambda: job.running)
         stage.tell(end)
@@ -251,14 +251,14 @@ async def test_work_ends_with_a_gap_an_eviction_and_a_lost_quorum(
 async def test_the_lease_is_used_only_within_the_block(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
     assert not stage.driver.uses_lease
-    async with rapid.singleton(stage, job, exclusive=True):
+    async with rapid.singleton(stage, job):
         assert stage.driver.uses_lease
     assert not stage.driver.uses_lease
 
 
 async def test_a_member_that_leaves_has_released_first(stage: Stage, job: Job) -> None:
     stage.tell(change(1, LOSER))
-    async with rapid.singleton(stage, job, exclusive=True):
+    async with rapid.singleton(stage, job):
         stage.renew(1, 90.0)
         await until(lambda: job.running)
         await asyncio.wrap_future(stage.feed.close_priority())
@@ -278,7 +278,7 @@ async def test_a_function_that_goes_on_after_the_process_was_stopped_is_counted(
             except (asyncio.CancelledError, LeaseLost):
                 continue
 
-    async with rapid.singleton(stage, run, exclusive=True):
+    async with rapid.singleton(stage, run):
         stage.renew(1, 0.1)
         await until(lambda: "exclusive_overruns" in stage.counts)
         may_end.set()
@@ -298,7 +298,7 @@ async def test_a_function_that_has_lost_its_lease_is_called_again_also_when_that
         await asyncio.Event().wait()
 
     with capture_logs() as logs:
-        async with rapid.singleton(stage, run, exclusive=True):
+        async with rapid.singleton(stage, run):
             stage.renew(1, 50.0)
             await until(lambda: calls)
             stage.renew(1, 90.0)

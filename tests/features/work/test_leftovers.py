@@ -94,7 +94,7 @@ def test_a_stray_counts_once_whatever_it_starts():
         finally:
             asyncio.get_running_loop().call_later(0.5, lambda: asyncio.create_task(reconnect(work)))
 
-    scene, stats, _ = play(as_singleton, body)
+    scene, stats, _ = play(as_singleton, body, cancel_tasks=False)
     assert len(scene.late) > 10
     assert stats["exclusive_stray_tasks"] == 1
 
@@ -135,7 +135,7 @@ async def test_a_task_that_aborts_the_query_of_a_cancelled_task_finishes(network
         tasks.append(asyncio.create_task(query()))
         await forever()
 
-    async with rapid.singleton(member, run, exclusive=True, cancel_tasks=True):
+    async with rapid.singleton(member, run):
         await network.until(lambda: tasks)
     await asyncio.sleep(1)
     assert closed == [True]
@@ -353,7 +353,7 @@ async def test_a_block_exits_although_its_work_goes_on(network, kind, helper, pl
         assert any(helper.__name__ in one["waits_at"] for one in find_warnings(network, "has not ended"))
         assert member.stats["exclusive_overruns"]
         steps = stubborn.steps
-        async with rapid.singleton(member, lambda _: forever(), name="next", exclusive=True):
+        async with rapid.singleton(member, lambda _: forever(), name="next"):
             await network.until(lambda: any(one.running for one in member.work))
             await asyncio.sleep(3)
         assert stubborn.steps == steps, "it may still only clean up"
@@ -369,7 +369,7 @@ async def test_work_resumes_after_a_lapse_although_a_task_hangs_in_its_clean_up(
         tasks.append(asyncio.create_task(in_finally([]) if tasks else Stubborn().hangs_in_its_clean_up()))
         await forever()
 
-    async with rapid.singleton(member, run, exclusive=True, cancel_tasks=True):
+    async with rapid.singleton(member, run):
         await network.until(lambda: tasks)
         network.suspend(member)
         await asyncio.sleep(5)

@@ -58,7 +58,7 @@ async def members(
                 settings=Settings.local(**settings),
             )
             clusters.append(await stack.enter_async_context(cluster))
-            await stack.enter_async_context(rapid.singleton(cluster, ledger.job(cluster)))
+            await stack.enter_async_context(rapid.singleton(cluster, ledger.job(cluster), exclusive=False))
         for cluster in clusters:
             await cluster.wait_for(count, timeout=15)
         yield clusters
@@ -104,7 +104,7 @@ class ExclusiveJob:
         self.blocks = {cluster: self.block(cluster) for cluster in clusters}
 
     def block(self, cluster: Cluster) -> rapid.singleton:
-        return rapid.singleton(cluster, partial(self.run, cluster), exclusive=True)
+        return rapid.singleton(cluster, partial(self.run, cluster))
 
     async def run(self, cluster: Cluster, token: FencingToken) -> None:
         self.began.append((cluster, cluster.view))
@@ -206,7 +206,7 @@ async def test_a_member_is_leaving_while_it_hands_over_its_work(network: Any) ->
 async def test_a_member_goes_on_with_its_work_when_another_of_its_exclusive_blocks_ends(network: Any) -> None:
     async with exclusive_job(network) as job:
         owner = await job.owner()
-        async with rapid.singleton(owner, AsyncMock(), name="another", exclusive=True):
+        async with rapid.singleton(owner, AsyncMock(), name="another"):
             pass
         view = await owner.update(metadata={"role": "worker"})
         member = view.member(owner.endpoint)
@@ -223,7 +223,7 @@ async def test_a_member_whose_exclusive_work_fails_does_not_wait_for_others(netw
     async with members(network, 3, Ledger()) as clusters:
         leader = led_by(clusters)
         with pytest.raises(ValueError, match="not possible"):
-            async with rapid.singleton(leader, fail, exclusive=True, retry=None):
+            async with rapid.singleton(leader, fail, retry=None):
                 await asyncio.Event().wait()
         assert all(member.metadata == {} for member in clusters[0].view.members)
 

@@ -67,7 +67,7 @@ def test_a_member_that_hands_off_gets_no_items():
     offer = Offer("singleton", "job", 2.0)
     for member in MEMBERS[:2]:
         stage = stage_with(dict.fromkeys(MEMBERS[:2], offer._replace(active=False)) | {member: offer})
-        assert rapid.singleton(stage, exclusive=True, name="job").owner() == member
+        assert rapid.singleton(stage, name="job").owner() == member
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_a_member_that_hands_off_gets_no_items():
         ("save", lambda of: rapid.shards(of, 1, save=forever)),
         ("handoff_timeout", lambda of: rapid.shards(of, 1, forever, handoff_timeout=0)),
         ("move_after", lambda of: rapid.shards(of, 1, forever, move_after=2, retry=None)),
-        ("handle", lambda of: rapid.singleton(of, handle=forever)),
+        ("handle", lambda of: rapid.singleton(of, handle=forever, exclusive=False)),
     ],
 )
 def test_an_invalid_argument_is_refused_by_name(field, make):
@@ -94,7 +94,7 @@ def test_an_invalid_argument_is_refused_by_name(field, make):
 async def test_each_block_goes_to_its_own_members_and_ends_alone(lab):
     a, b, agent = await lab.network.start(3, metadata={"role": "x"})
     names = [f"shard-{number}" for number in range(24)]
-    jobs = await lab.enter(rapid.singleton(b, forever, exclusive=True, name="new job"))
+    jobs = await lab.enter(rapid.singleton(b, forever, name="new job"))
     mine = await lab.enter(rapid.shards(a, names, forever))
     async with rapid.shards(b, names, forever) as theirs:
         await lab.steady([mine, theirs], names)

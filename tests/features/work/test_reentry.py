@@ -15,7 +15,7 @@ async def handle(shard, payload, token):
 
 
 BLOCKS = {
-    "singleton": lambda cluster, work: rapid.singleton(cluster, work, exclusive=True),
+    "singleton": lambda cluster, work: rapid.singleton(cluster, work),
     "shards with calls": lambda cluster, work: rapid.shards(cluster, 1, work, handle=handle),
 }
 

@@ -132,7 +132,7 @@ async def test_a_child_task_takes_no_step_after_the_lease(style):
             await forever()
 
     stage.tell(change(1))
-    async with rapid.singleton(stage, run, exclusive=True, cancel_tasks=style == "task"):
+    async with rapid.singleton(stage, run, cancel_tasks=style == "task"):
         stage.renew(1, 0.2)
         await until(lambda: "ended" in steps)
     assert "two" not in steps
@@ -147,7 +147,7 @@ async def test_a_task_that_outlives_a_planned_end_is_counted(stage):
 
     stage.tell(change(1))
     with capture_logs() as logs:
-        async with rapid.singleton(stage, run, exclusive=True):
+        async with rapid.singleton(stage, run, cancel_tasks=False):
             stage.renew(1, 90.0)
             await until(lambda: tasks)
             stage.tell(change(2, WINNER))

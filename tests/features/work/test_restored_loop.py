@@ -25,7 +25,7 @@ async def work_once(cluster, **options):
         contexts.append(copy_context())
         await asyncio.Future()
 
-    async with rapid.singleton(cluster, run, exclusive=True, **options):
+    async with rapid.singleton(cluster, run, **options):
         await until(lambda: contexts)
     return contexts.pop()
 

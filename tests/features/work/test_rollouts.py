@@ -54,7 +54,7 @@ class Ledger:
 def roll_out(seed):
     """Replace three named replicas in a random order, each before or after its successor has started."""
     random, ledger, views = Random(seed), Ledger(), {}
-    singleton = ledger.singleton(exclusive=True, oldest=True)
+    singleton = ledger.singleton(oldest=True)
 
     async def app(cluster):
         cluster.watch(batch=lambda change: views.setdefault(change.view.version, change.view))
@@ -151,9 +151,9 @@ async def test_only_members_that_announce_their_age_lead_as_the_oldest(network):
 @virtual
 async def test_a_plain_singleton_announces_the_age_by_itself(network):
     ledger = Ledger()
-    members = [await network.add(app=ledger.singleton(oldest=True))]
+    members = [await network.add(app=ledger.singleton(exclusive=False, oldest=True))]
     await network.until(lambda: ledger.running)
-    members += [await network.add(app=ledger.singleton(oldest=True)) for _ in range(3)]
+    members += [await network.add(app=ledger.singleton(exclusive=False, oldest=True)) for _ in range(3)]
     await asyncio.sleep(1)
     await network.stop(members[0])
     await asyncio.sleep(1)
@@ -176,7 +176,7 @@ async def switch(network, ledger, before, after, items):
 def switch_option(kind, seed):
     ledger = Ledger()
     if kind == "singleton":
-        apps = [ledger.singleton(exclusive=True, name="b", oldest=oldest) for oldest in (True, False)]
+        apps = [ledger.singleton(name="b", oldest=oldest) for oldest in (True, False)]
     else:
         apps = [ledger.shards(ring) for ring in (View.ring, by_name)]
     items = 1 if kind == "singleton" else 16
@@ -249,11 +249,14 @@ def test_a_shard_follows_its_name_to_a_new_address_in_one_view():
 
 
 @virtual
-async def test_with_require_quorum_a_leader_that_is_cut_off_steps_down(network):
+async def test_a_leader_that_is_cut_off_steps_down(network):
     members = await network.start(3)
     await asyncio.sleep(3)
-    [leader] = (one for one in members if one.is_leader(require_quorum=True))
+    [leader] = (one for one in members if one.is_leader())
     with network.partition(*([one] for one in members)):
-        await network.until(lambda: not leader.is_leader(require_quorum=True))
-        assert (leader.status.state, leader.is_leader()) == (rapid.MemberState.QUORUM_LOST, True)
-    await network.until(lambda: sum(one.is_leader(require_quorum=True) for one in members) == 1)
+        await network.until(lambda: not leader.is_leader())
+        assert (leader.status.state, leader.is_leader(require_quorum=False)) == (
+            rapid.MemberState.QUORUM_LOST,
+            True,
+        )
+    await network.until(lambda: sum(one.is_leader() for one in members) == 1)

@@ -123,7 +123,7 @@ def test_a_function_that_goes_on_after_the_lease_is_logged_and_counted() -> None
     with capture_logs() as logs, member() as first, member(first) as second:
         first.wait_for(2, timeout=10)
         leader, other = (first, second) if first.is_leader() else (second, first)
-        with blocking.singleton(leader, run, exclusive=True, name="") as single:
+        with blocking.singleton(leader, run, name="") as single:
             wait_until(lambda: single.token)
             other.close()  # without it there is no majority
             wait_until(lambda: leader.stats["exclusive_overruns"])

@@ -131,7 +131,7 @@ async def test_a_large_state_fills_a_slow_link(network):
 async def test_a_failover_does_not_wait_for_the_drain_of_another_block(network, silent):
     held, client = await start_service(network)
     first, _, victim = held
-    export = Held(network, first, rapid.singleton(first, forever, exclusive=True, drain=forever))
+    export = Held(network, first, rapid.singleton(first, forever, drain=forever))
     await network.until(lambda: export.block.token)
     ending = asyncio.create_task(export.end())
     await asyncio.sleep(1)
@@ -148,7 +148,7 @@ async def test_a_failover_does_not_wait_for_a_former_owner_that_has_handed_off(n
     """The survivors have just lost shards to the victim, and no view has been settled since."""
     held, client = await start_service(network, 2)
     first = next(iter(held))
-    export = rapid.singleton(first, forever, exclusive=True, drain=forever, handoff_timeout=60)
+    export = rapid.singleton(first, forever, drain=forever, handoff_timeout=60)
     export = Held(network, first, export)
     await network.until(lambda: export.block.token)
     ending = asyncio.create_task(export.end())

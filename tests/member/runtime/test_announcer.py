@@ -24,7 +24,7 @@ async def enter_singletons(stack, member, names, running, **options):
             finally:
                 del running[name]
 
-        await stack.enter_async_context(rapid.singleton(member, job, name=name, exclusive=True, **options))
+        await stack.enter_async_context(rapid.singleton(member, job, name=name, **options))
 
 
 @pytest.mark.slow

@@ -38,7 +38,7 @@ class Shop:
 
     async def app(self, cluster):
         if self.kind == "singleton":
-            async with rapid.singleton(cluster, lambda _: self.work(cluster, cluster.lease), exclusive=True):
+            async with rapid.singleton(cluster, lambda _: self.work(cluster, cluster.lease)):
                 await asyncio.Future()
         async with rapid.locks(cluster) as locks:
             with suppress(rapid.StateError):

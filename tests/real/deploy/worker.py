@@ -28,8 +28,8 @@ async def main(seed: str) -> None:
     registry.register(ClusterCollector(cluster))
     async with (
         cluster,
-        rapid.singleton(cluster, work, name="report", exclusive=True, role="worker"),
-        rapid.singleton(cluster, work, name="orphan", exclusive=True, role="nobody"),
+        rapid.singleton(cluster, work, name="report", role="worker"),
+        rapid.singleton(cluster, work, name="orphan", role="nobody"),
     ):
         await asyncio.Event().wait()
 

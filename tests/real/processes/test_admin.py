@@ -241,7 +241,7 @@ async def test_members_shows_which_member_owns_which_work(
     async with (
         rapid.Cluster("127.0.0.1:0", seeds=[str(agent)], settings=rapid.Settings.local()) as cluster,
         rapid.shards(cluster, ["a", "b"], run, name="tenants"),
-        rapid.singleton(cluster, run, name="backup", exclusive=True),
+        rapid.singleton(cluster, run, name="backup"),
     ):
         for _ in range(3):
             await begun.get()

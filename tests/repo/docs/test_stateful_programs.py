@@ -353,7 +353,7 @@ class Schedule(Program):
         guide = defined_by(
             "run-once.md", "rapid.schedule(", print=lambda _, tick, **__: self.ticks.append(tick)
         )
-        async with rapid.schedule(cluster, guide["report"], every=2):
+        async with rapid.schedule(cluster, guide["report"], name="report", every=2):
             await asyncio.Future()
 
     async def check(self, event):

@@ -40,7 +40,7 @@ class Replicas:
                 ) as one:
                     self.members[address] = one
                     if works:
-                        async with rapid.singleton(one, work, exclusive=True):
+                        async with rapid.singleton(one, work):
                             await asyncio.Event().wait()
                     await asyncio.Event().wait()
 

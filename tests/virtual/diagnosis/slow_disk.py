@@ -82,7 +82,10 @@ async def run_shards_and_schedule(cluster):
     async def do_nothing(*_):
         pass
 
-    async with rapid.shards(cluster, 12, idle, even=True), rapid.schedule(cluster, do_nothing, every=8):
+    async with (
+        rapid.shards(cluster, 12, idle, even=True),
+        rapid.schedule(cluster, do_nothing, name="idle", every=8),
+    ):
         await idle()
 
 

@@ -128,7 +128,7 @@ class Replica:
         if spec.shards:
             block = rapid.shards(self.cluster, spec.shards, even=spec.even, **options)
         else:
-            block = rapid.singleton(self.cluster, exclusive=True, **options)
+            block = rapid.singleton(self.cluster, **options)
         return block
 
     # the functions of its blocks

@@ -64,9 +64,10 @@ class Lease:
     variables, unless you wrap the target in ``copy_context().run``. The lease is not checked for plain event
     loop callbacks.
 
-    ``cancel_tasks=True`` cancels the remaining tasks when the lease is lost, or in a hand-off after ``save``
+    A shard or singleton cancels its remaining tasks when the lease is lost, or in a hand-off after ``save``
     and before the next owner starts. Timers, servers and threads keep running, but their later tasks are
-    cancelled before they start, even if the member is the owner again.
+    cancelled before they start, even if the member is the owner again. Locks and schedules do the same with
+    ``cancel_tasks=True``.
     """
 
     def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:

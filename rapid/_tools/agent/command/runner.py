@@ -76,7 +76,7 @@ class CommandRunner:
         if names is None:
             run, drain = partial(self._run, None), partial(self._drain, None)
             self.block = singleton(
-                cluster, run, name=name, exclusive=True, drain=drain, handoff_timeout=timeout, oldest=oldest
+                cluster, run, name=name, drain=drain, handoff_timeout=timeout, oldest=oldest
             )
         else:
             self.block = shards(

@@ -169,7 +169,7 @@ def work_until_sigterm(member=None):
         stop.wait()
         print("stopped")
 
-    with member or create_member() as cluster, blocking.singleton(cluster, run, exclusive=True):
+    with member or create_member() as cluster, blocking.singleton(cluster, run):
         list(cluster.views())
 
 

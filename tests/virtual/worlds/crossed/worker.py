@@ -94,10 +94,10 @@ class Worker:
             case "locks":
                 return rapid.locks(cluster)
             case "singleton":
-                return rapid.singleton(cluster, self._lead, name="leader", exclusive=True, **options)
+                return rapid.singleton(cluster, self._lead, name="leader", **options)
             case "schedule":
                 options["at_least_once"] = plan.at_least_once
-                return rapid.schedule(cluster, self._tick, every=3, **options)
+                return rapid.schedule(cluster, self._tick, name="_tick", every=3, **options)
         options |= {"handle": self._handle, "save": self._save, "restore": self._restore}
         drain = self._drain if plan.drain else None
         return rapid.shards(cluster, SHARDS, self._consume, drain=drain, even=plan.even, **options)
