@@ -10,7 +10,6 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.events import FOREIGN_CLUSTER
 from rapid.protocol.join.contacts import count_hosts
-from rapid.protocol.messages import ProbeAck
 from rapid.protocol.recovery.gathering import number_seed
 from rapid.protocol.recovery.rivals import Rivals
 
@@ -18,7 +17,7 @@ from rapid.protocol.recovery.rivals import Rivals
 class ForeignSeeds:
     """Embargoes this cluster while the seeds that it cannot talk to are enough to run another one.
 
-    A seed stays *foreign* when it stops, because its cluster may go on without it.
+    A seed stays *foreign* until it joins, even if it stops, because its cluster may go on without it.
     """
 
     def __init__(self, context: Context, rivals: Rivals) -> None:
@@ -40,11 +39,6 @@ class ForeignSeeds:
                 for seed in missing:
                     context.gathering.probe(seed)
             self.follow(now)
-
-    def on_ack(self, ack: ProbeAck) -> None:
-        """Clear a seed that answers with this cluster's name."""
-        if self._seeds:
-            self._seeds = {seed for seed in self._seeds if number_seed(seed) != ack.sequence}
 
     def follow(self, now: float) -> None:
         """Restart the embargo if the foreign seeds outnumber the others."""

@@ -67,6 +67,17 @@ def test_half_of_the_seeds_found_a_cluster_while_the_others_are_down(seeds, of_s
     rollout.run(15)
 
 
+@BOTH
+def test_a_first_seed_that_founds_alone_yields_to_the_other_seed(of_secret):
+    rollout = Rollout(0, 2, 2, of_secret=of_secret)
+    first = rollout.world.hosts[0]
+    first.options["bootstrap_expect"] = 1
+    rollout.restart([first.endpoint], "new")
+    rollout.run(15)
+    assert rollout.world.view_of(first.endpoint).size == 1
+    assert rollout.works()
+
+
 @pytest.mark.slow
 @BOTH
 def test_most_of_a_long_list_changes_at_once(of_secret):
