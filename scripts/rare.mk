@@ -239,7 +239,7 @@ check-package: check-wheel
 ## that package, and some tests, under another interpreter: OTHER=python3.13
 other-python: $(VENV)/.uv
 	$(UV) venv --quiet --clear --python $(OTHER) build/other
-	$(UV_INSTALL) --python build/other/bin/python --group quick anyio uvloop "$$(echo dist/*.whl)[analysis,cli,tls]"
+	$(UV_INSTALL) --python build/other/bin/python --group quick anyio uvloop "$$(echo dist/*.whl)[analysis,cli]"
 	cd build/other && bin/python -P ../../scripts/release/smoke.py
 	build/other/bin/python -m pytest --quiet $(IN_PARALLEL) $(OTHER_TESTS)
 	rm -rf build/other

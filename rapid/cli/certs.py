@@ -41,11 +41,7 @@ def run(args: argparse.Namespace) -> int:
     try:
         from rapid.cli.certificate_authority import CertificateAuthority, CertificateError, alternative_names
     except ImportError as error:
-        if not isinstance(error, ModuleNotFoundError) or (error.name or "").split(".")[0] != "cryptography":
-            return _fail(f"the package 'cryptography' cannot be loaded ({error}); reinstall it", status=1)
-        return _fail(
-            "the package 'cryptography' is not installed; pip install 'rapid-membership[tls]'", status=1
-        )
+        return _fail(f"the package 'cryptography' cannot be loaded ({error}); reinstall it", status=1)
     if not 1 <= args.days <= DAYS_LIMIT:
         return _fail(f"--days {args.days}: expected 1 to {DAYS_LIMIT}", status=2)
     try:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ssl
 import stat
-import sys
 from pathlib import Path
 
 import pytest
@@ -162,12 +161,3 @@ def test_a_directory_that_cannot_be_written(tmp_path: Path, capsys: pytest.Captu
     (tmp_path / "file").touch()
     assert main(["certs", str(tmp_path / "file"), "--host", "a"]) == 1
     assert "File exists" in capsys.readouterr().err
-
-
-def test_without_the_extra(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setitem(sys.modules, "cryptography", None)
-    monkeypatch.delitem(sys.modules, "rapid.cli.certificate_authority", raising=False)
-    assert main(["certs", str(tmp_path), "--host", "a"]) == 1
-    assert "pip install 'rapid-membership[tls]'" in capsys.readouterr().err

@@ -38,7 +38,6 @@ CASES = [
     ("dns", "dns", SRV),
     ("dns", "dns", (*AGENT, "--seed-srv", "_rapid._tcp.example.org")),
     ("kubernetes", "lightkube", ("-c", "import rapid; rapid.discovery.kubernetes('app=shop', 7400)")),
-    ("tls", "cryptography", ("-m", "rapid", "certs", "pki", "--host", "a")),
     ("fastapi", "fastapi", ("-c", "import rapid.integrations.fastapi")),
     ("fastapi", "starlette", ("-c", "import rapid.integrations.fastapi")),
     ("socketio", "socketio", ("-c", "import rapid.integrations.socketio")),
@@ -106,6 +105,7 @@ def test_a_missing_extra_is_an_import_error_that_can_be_pickled() -> None:
     [
         ("-m", "rapid", "certs", "pki", "--host", "a"),
         ("-c", "import os, rapid; rapid.TLS.from_secret(os.urandom(32).hex())"),
+        ("-c", "import rapid; rapid.TLS(ca='a', certificate='b', key='c')"),
     ],
 )
 def test_a_package_that_does_not_load_is_not_called_missing(

@@ -20,7 +20,7 @@ from .isolation import DELAY_REFUSALS, isolate
 
 PYTHON = "3.12"
 WINE, SERVER = "/usr/lib/wine/wine64", "/usr/lib/wine/wineserver"
-EXTRAS = ("agent", "bench", "cron", "dns", "fastapi", "opentelemetry", "prometheus", "tls")
+EXTRAS = ("agent", "bench", "cron", "dns", "fastapi", "opentelemetry", "prometheus")
 OTHER_PACKAGES = ("httpx", "markdown-it-py", "tzdata")
 SESSION = f"""
 PATH="$PATH:/usr/sbin"

@@ -16,7 +16,6 @@ from rapid._base.arguments import is_misread_as_flag
 from rapid._base.log import log
 from rapid._member.parsing import trim
 from rapid._member.transport.tls import secret as shared
-from rapid._member.transport.tls.bundle import Bundle
 from rapid.errors import WITHOUT_SSL, TLSError
 
 PEM_LIMIT = 16 << 20
@@ -51,8 +50,8 @@ class TLS:
     - name constraints on IP addresses, above a certificate with such an address
     - certain critical extensions, or an expired root above a trusted intermediate authority
 
-    For such a chain, ``TLS()`` tries a handshake on loopback in a child process, and refuses the files if it
-    fails. If it cannot run, as in a frozen application, a start logs a warning, and a reload keeps the
+    For an unusual chain, ``TLS()`` tries a handshake on loopback in a child process, and refuses the files if
+    it fails. If it cannot run, as in a frozen application, a start logs a warning, and a reload keeps the
     previous files. A reload also uses these until the handshake has ended. Only the member's own chain is
     checked.
 
@@ -120,6 +119,8 @@ class TLS:
             if not self.server_name or isinstance(name_of(self.server_name), IPv4Address | IPv6Address):
                 raise TLSError("server_name", f"{self.server_name!r} is not a DNS name")
         found = load(self)
+        from rapid._member.transport.tls.bundle import Bundle
+
         if Bundle(found.ca, found.certificate, time.time()).is_ambiguous:
             log.report(
                 logging.WARNING,
@@ -131,7 +132,7 @@ class TLS:
 
     @staticmethod
     def from_secret(secret: str | bytes, *also_accepted: str | bytes) -> TLS:
-        """Configure mutual TLS between all processes that share a secret. Requires the ``tls`` extra.
+        """Configure mutual TLS between all processes that share a secret.
 
         The member derives a certificate authority from ``secret``, and issues itself a certificate that never
         expires. The keys stay in memory.
@@ -147,13 +148,12 @@ class TLS:
           ``change-me-to-a-long-random-value-in-production``. The check measures the value's length, but
           counts each separate word as only one character, and each repetition or sequence such as ``abcd`` as
           two. This reduced length must be at least 20.
+        - A path, a URL, or a reference that your platform has not resolved, such as ``arn:aws:...``.
         - Text that contains anything other than printable ASCII, or that begins with ``RAPID_SECRET=``.
 
         The following values are **accepted with a warning**:
 
         - English words that are run together, or a sequence of neighbouring keys on a keyboard.
-        - A path, a URL, or a reference that your platform has not resolved, such as ``arn:aws:...``. The
-          library uses that text itself as the secret.
         - The raw bytes of a text file that is not plain ASCII, if you pass them to ``from_secret``. They are
           used as one binary secret, which differs from the secret that ``from_secret_file`` reads from the
           same file.
@@ -174,7 +174,7 @@ class TLS:
             also_accepted: Other secrets that peers may use, during a rotation.
 
         Raises:
-            TLSError: A secret is weak or empty, or the package ``cryptography`` is missing.
+            TLSError: A secret is weak or empty.
         """
         values = [secret, *also_accepted]
         return _from_secrets("secret", shared.parse_secrets("secret", values), values=values)
@@ -200,6 +200,8 @@ class TLS:
     @staticmethod
     def from_environment(*, required: bool = True) -> TLS | None:
         """Like :meth:`from_secret`, but read ``RAPID_SECRET`` or the file named by ``RAPID_SECRET_FILE``.
+
+        A ``Cluster`` does this by default. Call it to require the secret on loopback too.
 
         Args:
             required: Whether to raise an error if neither variable is set. If False, return None instead.
@@ -313,12 +315,12 @@ def load(tls: TLS, *, is_reload: bool = False, may_block: bool = True) -> Materi
             return tls.material
         return _from_file("secret_file", tls.file).material
     try:
-        # it needs ssl, and members without TLS do without
+        # they need ssl and cryptography, and members without TLS do without
+        from rapid._member.transport.tls.bundle import Bundle
         from rapid._member.transport.tls.certificates import names_in
-    except ModuleNotFoundError as missing:
-        if missing.name not in ("ssl", "_ssl"):
-            raise
-        raise TLSError("tls", f"certificates cannot be checked: {WITHOUT_SSL}") from missing
+    except ImportError as error:
+        why = WITHOUT_SSL if error.name in ("ssl", "_ssl") else shared.describe_import_error(error)
+        raise TLSError("tls", f"certificates cannot be checked: {why}") from error
     ca, certificate, key = before = _read(tls)
     bundle = Bundle(ca, certificate, time.time())
     used = bundle.drop_outdated(ca), bundle.drop_outdated(certificate), key

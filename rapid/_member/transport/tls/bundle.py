@@ -7,16 +7,34 @@ release, so it must never see the others.
 from __future__ import annotations
 
 import re
+import warnings
 from base64 import b64decode
 from collections import defaultdict
 from contextlib import suppress
 from itertools import combinations
 from math import inf
+from typing import NamedTuple
 
-from rapid._member.transport.tls.der import Certificate, read_certificate
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)-----END CERTIFICATE-----")
-_KEY_IDENTIFIER = "551d0e"
+UNREADABLE = (
+    *(ValueError, TypeError, UnsupportedAlgorithm),
+    *(x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType),
+)
+"""The errors of ``cryptography``, which is stricter than OpenSSL and gRPC. They alone decide on a chain."""
+
+
+class Certificate(NamedTuple):
+    """A certificate with the fields that are compared. ``start`` and ``end`` are Unix times."""
+
+    parsed: x509.Certificate
+    subject: bytes
+    start: float
+    end: float
+    key: object = None
+    has_key_identifier: bool = False
 
 
 class Bundle:
@@ -42,10 +60,8 @@ class Bundle:
                 pem = pem.replace(text, b"")
         return pem
 
-    @property
-    def trusted(self) -> set[bytes]:
-        """The certificates of ``ca``, in DER."""
-        return {b64decode(match[1]) for text in self._trusted for match in _PEM.finditer(text)}
+    def is_trusted(self, certificate: Certificate) -> bool:
+        return certificate in self._trusted.values()
 
     @property
     def changes_at(self) -> float:
@@ -64,7 +80,7 @@ class Bundle:
         return any(
             one.subject == other.subject
             and one.key != other.key
-            and not (_KEY_IDENTIFIER in one.extensions and _KEY_IDENTIFIER in other.extensions)
+            and not (one.has_key_identifier and other.has_key_identifier)
             for one, other in combinations(filter(self._is_current, self._trusted.values()), 2)
         )
 
@@ -81,10 +97,25 @@ class Bundle:
         return certificate.start <= self._now < certificate.end
 
 
+def read_certificate(der: bytes) -> Certificate | None:
+    """Return a certificate, or None if not even its name and dates can be read."""
+    found = None
+    # public bundles have authorities that break the standard's rules, as with the serial number 0
+    with suppress(*UNREADABLE), warnings.catch_warnings(action="ignore"):
+        one = x509.load_der_x509_certificate(der)
+        dates = one.not_valid_before_utc.timestamp(), one.not_valid_after_utc.timestamp()
+        found = Certificate(one, one.subject.public_bytes(), *dates)
+        found = found._replace(key=one.public_key())
+        is_identified = any(isinstance(each.value, x509.SubjectKeyIdentifier) for each in one.extensions)
+        found = found._replace(has_key_identifier=is_identified)
+    return found
+
+
 def _read_all(pem: bytes) -> dict[bytes, Certificate]:
     """Return the certificates by their text. Malformed ones are left for OpenSSL to report."""
     found = {}
     for match in _PEM.finditer(pem):
-        with suppress(ValueError, IndexError):
-            found[match[0]] = read_certificate(b64decode(match[1]))
+        with suppress(ValueError):
+            if certificate := read_certificate(b64decode(match[1])):
+                found[match[0]] = certificate
     return found

@@ -10,9 +10,8 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 from rapid._base.log import log
-from rapid._member.transport.tls.algorithms import Doubt, list_doubts
-from rapid._member.transport.tls.bundle import Bundle
-from rapid._member.transport.tls.der import read_certificate
+from rapid._member.transport.tls.algorithms import list_doubts
+from rapid._member.transport.tls.bundle import Bundle, read_certificate
 from rapid.errors import TLSError
 
 Path = str | os.PathLike[str]
@@ -20,6 +19,8 @@ Contents = tuple[bytes, bytes, bytes]
 """The contents of the files ``ca``, ``certificate`` and ``key``."""
 Findings = tuple[list[str], list[str], *tuple[tuple[str, float, float], ...]]
 """The certificate's DNS names and IP addresses, then the field, start and end of each link of its chain."""
+Doubt = tuple[str, str]
+"""A reason why gRPC may reject a chain: the field of :class:`rapid.TLS` to blame, and the problem."""
 KEY_ERRORS = {
     "KEY_VALUES_MISMATCH": "does not belong to the certificate",
     "EE_KEY_TOO_SMALL": "is too short; create one with at least 2048 bits",
@@ -27,9 +28,6 @@ KEY_ERRORS = {
 _WRONG_DATES = {9: "is not yet valid", 10: "has expired"}
 """OpenSSL's codes for a certificate outside its validity."""
 _WRONG_PURPOSE = 26
-_accepted: set[tuple[Doubt, ...]] = {()}
-"""The sets of doubts that gRPC has already been tried with, so that a renewal needs no new trial
-handshake."""
 _answers: dict[int, bool | str] = {}
 """gRPC's answers by the hash of the contents, because a member checks rejected files at each connection."""
 
@@ -55,7 +53,7 @@ def names_in(tls: Files, contents: Contents, is_reload: bool = False, may_block:
     """
     server, client = (_context(tls, contents, server_side=server_side) for server_side in (True, False))
     findings, doubts = _try_handshake(server, client, tls, Bundle(*contents[:2], time.time()))
-    if doubts in _accepted:
+    if not doubts:
         return findings
     if (answer := _answers.get(hash(contents))) is None:
         if not may_block:
@@ -64,15 +62,15 @@ def names_in(tls: Files, contents: Contents, is_reload: bool = False, may_block:
 
         answer = _answers[hash(contents)] = ask_grpc(contents)
     if answer is not True:
-        field, problem = doubts[0]
-        problem = f"{os.fspath(getattr(tls, field))} {problem}"
+        field = doubts[0][0]
+        problem = "; and ".join(f"{os.fspath(getattr(tls, name))} {text}" for name, text in doubts)
         if answer is False:
             raise TLSError(field, problem)
         problem = f"no handshake could be tried ({answer}); if gRPC has BoringSSL, as on PyPI: {problem}"
         if is_reload:  # the files in use are the safer choice
             raise TLSError(field, problem)
         log.report(logging.WARNING, "gRPC may reject the certificates", reason=problem)
-    _accepted.add(doubts)
+        _answers[hash(contents)] = True  # so that the start warns once
     return findings
 
 
@@ -133,7 +131,7 @@ def _shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> ssl.SSLObjec
 
 def _try_handshake(
     server: ssl.SSLContext, client: ssl.SSLContext, tls: Files, bundle: Bundle
-) -> tuple[Findings, tuple[Doubt, ...]]:
+) -> tuple[Findings, list[Doubt]]:
     """Return the names and dates of the certificate, and the reasons why gRPC may reject its chain.
 
     They come from a handshake within this process, which fails if any peer would reject the certificate.
@@ -161,11 +159,19 @@ def _try_handshake(
     found: Mapping[str, Any] = dialled.getpeercert() or {}
     names: list[tuple[str, str]] = list(found.get("subjectAltName", ()))
     dns, addresses = ([name for kind, name in names if kind == wanted] for wanted in ("DNS", "IP Address"))
-    links = [read_certificate(one) for one in chain]
-    ends = [("certificate", links[0].start, links[0].end)]
-    ends += [("certificate", one.start, bundle.find_end(one)) for one in links[1:-1]]
-    validity = (*ends, ("ca", links[-1].start, bundle.find_end(links[-1])))
-    return (dns, addresses, *validity), (*doubts, *list_doubts(chain, bundle.trusted))
+    validity = []
+    for place, link in enumerate(map(read_certificate, chain)):
+        is_member, is_last = place == 0, place == len(chain) - 1
+        field = "ca" if is_last and not is_member else "certificate"
+        if link is None:
+            doubts.append((field, "has a certificate that is not encoded as the standard requires"))
+            log.warning("a certificate's expiry is unknown", certificate=os.fspath(getattr(tls, field)))
+            continue
+        validity.append((field, link.start, link.end if is_member else bundle.find_end(link)))
+        field = "ca" if bundle.is_trusted(link) and not is_member else "certificate"
+        for doubt in list_doubts(link.parsed, is_member=is_member, is_trusted=is_last):
+            doubts.append((field, f"has {doubt}" if is_member else f"has an authority with {doubt}"))
+    return (dns, addresses, *validity), doubts
 
 
 def _verified_chain(connection: Any) -> list[bytes]:

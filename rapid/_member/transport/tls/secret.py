@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from rapid._member.parsing import decode, trim
-from rapid._member.transport.tls.secret_strength import MIN_LENGTH, find_doubt, find_weakness
+from rapid._member.transport.tls.secret_strength import MIN_LENGTH, find_doubt, find_weakness, is_reference
 from rapid.errors import TLSError
 
 if TYPE_CHECKING:
@@ -41,8 +41,10 @@ def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
     """Return the secrets in these values, in order. Raises :class:`TLSError` when one is weak or missing."""
     secrets = [secret for value in values for secret in _split(field, value)]
     for number, secret in enumerate(secrets, 1):
+        which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
+        if is_reference(secret.decode("latin-1")):
+            raise TLSError(field, f"{which} is a path or an unresolved reference, not a secret; {ADVICE}")
         if weakness := find_weakness(secret):
-            which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
             separators = " (commas, spaces and line breaks separate secrets)" * (len(secrets) > len(values))
             raise TLSError(field, f"{which} is too weak{separators}: {weakness}; {ADVICE}")
     secrets = list(dict.fromkeys(secrets))
@@ -91,11 +93,8 @@ def read_secrets(field: str, path: str) -> list[bytes]:
         raise TLSError(field, f"{path}: {error}; if it is not text, {ADVICE}") from None
 
 
-def _explain_cryptography(error: ImportError) -> str:
-    """Return the part of an error that says why ``cryptography`` cannot be imported, and the remedy."""
-    if isinstance(error, ModuleNotFoundError) and (error.name or "").partition(".")[0] == "cryptography":
-        return "the package 'cryptography'; pip install 'rapid-membership[tls]'"
-    return f"the package 'cryptography', which is installed but cannot be loaded ({error}); reinstall it"
+def describe_import_error(error: ImportError) -> str:
+    return f"the package 'cryptography' cannot be loaded ({error}); reinstall it"
 
 
 def derive_certificates(field: str, secrets: Sequence[bytes]) -> tuple[bytes, bytes, bytes]:
@@ -105,7 +104,7 @@ def derive_certificates(field: str, secrets: Sequence[bytes]) -> tuple[bytes, by
         from cryptography.hazmat.primitives.asymmetric import ec, ed25519
         from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
     except ImportError as error:
-        raise TLSError(field, f"a secret needs {_explain_cryptography(error)}") from error
+        raise TLSError(field, describe_import_error(error)) from error
 
     # Members of all releases must derive the same authority: never change these parameters or its name.
     # scrypt slows the guessing of a poor secret, which anyone who has seen a certificate can do offline.

@@ -26,10 +26,15 @@ _REFERENCE = (
 )
 
 
+def is_reference(text: str) -> bool:
+    """Return whether a text only says where a secret is kept, which is no secret."""
+    return re.match(_REFERENCE, text) is not None
+
+
 def find_weakness(secret: bytes) -> str | None:
     """Return why a secret is too weak to accept, or None.
 
-    A stricter rule would stop running clusters, so add new rules to :func:`find_doubt`, which only warns.
+    A stricter rule stops running clusters, so a rule that can misjudge belongs in :func:`find_doubt`.
     """
     if len(secret) < MIN_LENGTH:
         return f"it is shorter than {MIN_LENGTH} characters"
@@ -47,8 +52,6 @@ def find_weakness(secret: bytes) -> str | None:
 def find_doubt(secret: bytes) -> str | None:
     """Return a description of a secret that does not look random, such as "joined words"; else None."""
     text = secret.decode("latin-1")
-    if re.match(_REFERENCE, text):
-        return "a path or an unresolved reference, and this text itself is used as the secret"
     if re.fullmatch(r"(?i)[0-9a-f-]+", text):  # most pairs of these letters are English
         return None
     pairs = ["".join(pair) for pair in pairwise(text.lower())]

@@ -60,6 +60,8 @@ def runtime_libraries() -> list[Distribution]:
     pending = [distribution("rapid-membership")]
     while pending:
         for requirement in map(Requirement, pending.pop().requires or ()):
+            if requirement.name == "cryptography":  # members on other hosts never encrypt
+                continue
             if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
                 try:
                     library = distribution(requirement.name)

@@ -50,7 +50,7 @@ AUTHORITIES: dict[str, tuple[Any, dict[str, Any], str | None]] = {
     "RSA with a long salt": (rsa_key, pss(200), "a salt"),
     "RSA with SHA-3": (rsa_key, {"algorithm": hashes.SHA3_256()}, "sign (it )?with SHA-256"),
     "Ed448": (ed448.Ed448PrivateKey.generate, {"algorithm": None}, r"\(Ed448\)"),
-    "brainpool": (curve(ec.BrainpoolP256R1), {"algorithm": SHA256}, r"\(brainpool\)"),
+    "brainpool": (curve(ec.BrainpoolP256R1), {"algorithm": SHA256}, r"\(brainpoolP256r1\)"),
     "secp256k1": (curve(ec.SECP256K1), {"algorithm": SHA256}, r"\(secp256k1\)"),
 }
 """How the key is made, how it signs, and what the error says, if there is one."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 import time
 from collections import Counter
 from datetime import UTC, datetime, timedelta
@@ -68,6 +69,13 @@ async def connects(tls):
         return bool(b.messages)
 
 
+def misencode(pem, right, wrong):
+    """Break a rule of the standard. Nobody verifies the signature of a root."""
+    der = ssl.PEM_cert_to_DER_cert(pem.decode())
+    assert bytes.fromhex(right) in der
+    return ssl.DER_cert_to_PEM_cert(der.replace(bytes.fromhex(right), bytes.fromhex(wrong))).encode()
+
+
 BELOW = member(issuer="middle")
 REKEYED = root(x509.SubjectKeyIdentifier(b"old"), days=-1) + root(
     x509.SubjectKeyIdentifier(b"new"), key="other"
@@ -81,6 +89,8 @@ WORKING = {
     "expired intermediate in ca": (root() + middle(days=-1) + middle(), BELOW),
     "expired intermediate in the chain": (root(), BELOW + middle(days=-1) + middle()),
     "intermediate renewed only in the chain": (root() + middle(days=-1), BELOW + middle()),
+    "a default that is spelled out": (misencode(root(), "551d130101ff", "551d13010100"), member()),
+    "a name that cryptography rejects": (root() + misencode(middle(), "0c066d69", "13066d5f"), member()),
     "constraints on names": (root(ON_NAMES), member()),
     "constraints on addresses, only names": (root(ON_ADDRESSES), member(names=[NAME])),
     "constraints above the trusted authority": (middle(), BELOW + middle() + root(ON_ADDRESSES)),
@@ -90,7 +100,7 @@ REFUSED = {
     "constraints on addresses": (root(ON_ADDRESSES), member(), "ca", "name constraints on IP"),
     "constraints of an intermediate": (root(), BELOW + middle(ON_ADDRESSES), "certificate", "name constr"),
     "constraints of a second trusted one": (middle() + root(ON_ADDRESSES), BELOW, "ca", "name constraints"),
-    "critical extension": (root(), member(x509.OCSPNoCheck()), "certificate", "OCSP no check"),
+    "critical extension": (root(), member(x509.OCSPNoCheck()), "certificate", "OCSPNoCheck"),
     "expired authority": (root(days=-1), member(), "certificate", "an authority's certificate has expired"),
     "expired root above": (middle() + root(days=-1), BELOW, "certificate", "an authority's certificate has"),
     "expired beside a namesake": (REKEYED, member(BY_OLD_KEY), "certificate", "certificate has expired"),
@@ -116,6 +126,15 @@ async def test_only_what_cannot_work_is_refused(tmp_path, monkeypatch, case):
     assert str(files[field]) in str(raised.value)
     monkeypatch.setattr(certificates, "names_in", lambda *_: ([], ["127.0.0.1"]))
     assert not await connects(rapid.TLS(**files))
+
+
+@on_library_loop
+async def test_a_chain_that_only_openssl_can_read_works_with_a_warning(tmp_path, monkeypatch):
+    monkeypatch.setattr(x509, "load_der_x509_certificate", lambda _: int("unreadable"))
+    with capture_logs() as logs:
+        tls = rapid.TLS(**write_files(tmp_path, root(), member()))
+    assert {entry["event"] for entry in logs} == {"a certificate's expiry is unknown"}
+    assert await connects(tls)
 
 
 def test_a_key_that_may_not_sign_is_refused(tmp_path):

@@ -6,7 +6,6 @@ import pickle
 import random
 import shutil
 import string
-import sys
 import threading
 import traceback
 from collections import Counter
@@ -218,12 +217,6 @@ def test_no_error_quotes_a_secret(mistake):
     assert NEW[:12] not in printed
 
 
-def test_a_missing_package_names_the_extra(monkeypatch):
-    monkeypatch.setitem(sys.modules, "cryptography.hazmat.primitives", None)
-    with pytest.raises(TLSError, match=r"rapid-membership\[tls\]"):
-        TLS.from_secret(OLD)
-
-
 WATCHED = """
 import asyncio, logging, os, sys, rapid
 def watch(event, arguments):
@@ -273,9 +266,6 @@ def test_a_mistake_in_a_list_is_not_taken_for_a_password(text):
         "donotusethisdefaultvalueinrealdeployments",
         "AnotherLongPassphraseOfTheStagingShop42",
         "mnbvcxzlkjhgfdsapoiuytrewq0987654321",
-        "/srv/k8s/shop-eu2/v3/b81c0d/rapid_2031/token9",
-        "arn:aws:secretsmanager:eu-west-2:730194826455:secret:shop-Xq81Lz",
-        "op://3xk7q2vd9/4mz8w1hb6t/credential5",
         f"{NEW[:20]}!{NEW[20:]},{OLD[:20]}?,{OLD[20:40]}!{OLD[40:]}",
         f"# cl\u00e9\n{OLD}\n".encode(),
     ],
@@ -286,6 +276,24 @@ def test_a_doubtful_secret_is_used_as_it_is_with_a_warning(value):
         assert len(load(TLS.from_secret(value)).doubts) == 1
     assert [entry["event"] for entry in logs] == ["a secret is doubtful"]
     assert str(value)[5:20] not in str(logs)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "/srv/k8s/shop-eu2/v3/b81c0d/rapid_2031/token9",
+        "arn:aws:secretsmanager:eu-west-2:730194826455:secret:shop-Xq81Lz",
+        '"op://3xk7q2vd9/4mz8w1hb6t/credential5"',
+        f"{OLD},vault:kv9/data/x81Lz-shop/7q2vd#4mz8w1hb6t",
+        "${RAPID_SECRET}",
+    ],
+)
+def test_a_reference_is_no_secret(tmp_path, value):
+    (path := tmp_path / "secret").write_text(value)
+    for create in (lambda: TLS.from_secret(value), lambda: TLS.from_secret_file(path)):
+        with pytest.raises(TLSError, match="unresolved reference") as caught:
+            create()
+        assert value[3:14] not in str(caught.value)
 
 
 def test_no_dictionary_shows_the_key_and_pickles_of_0_4_load():

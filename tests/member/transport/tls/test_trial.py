@@ -38,8 +38,7 @@ def load():
 @pytest.fixture(autouse=True)
 def trials(monkeypatch):
     """Forget earlier answers, as a new process would, and record each trial."""
-    monkeypatch.setattr(certificates, "_accepted", {()})
-    monkeypatch.setattr(certificates, "_answers", {}, raising=False)
+    monkeypatch.setattr(certificates, "_answers", {})
     monkeypatch.setattr(trial, "ask_grpc", spy := Mock(wraps=trial.ask_grpc))
     return spy
 
@@ -69,14 +68,22 @@ def test_an_ordinary_chain_needs_no_handshake_of_grpc(files, trials):
 
 
 @pytest.mark.parametrize("name", [pki.ADDRESS, pki.NAME])
-def test_a_chain_that_works_is_accepted_and_its_renewal_is_not_tried(tmp_path, trials, monkeypatch, name):
+def test_a_chain_that_works_is_accepted_and_so_is_its_renewal(tmp_path, trials, monkeypatch, name):
     doubt_every_key(monkeypatch)
     with capture_logs() as logs:
         tls = rapid.TLS(**pki.write_files(tmp_path, pki.root(), pki.member(names=[name])))
     credentials = Credentials(tls, stats := Counter())
     pki.write_files(tmp_path, pki.root(), pki.member(names=[name]))
     credentials.channel()
-    assert (logs, stats, trials.call_count) == ([], {"certificates_reloaded": 1}, 1)
+    wait_until(lambda: stats)
+    assert (logs, stats, trials.call_count) == ([], {"certificates_reloaded": 1}, 2)
+
+
+def test_the_answer_for_one_chain_does_not_count_for_another(tmp_path):
+    authority = pki.root(pki.ON_ADDRESSES)
+    rapid.TLS(**pki.write_files(tmp_path, authority, pki.member(names=[pki.NAME])))
+    with pytest.raises(rapid.TLSError, match="name constraints"):
+        rapid.TLS(**pki.write_files(tmp_path, authority, pki.member()))
 
 
 @pytest.mark.parametrize("mutual", [True, False])
