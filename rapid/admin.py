@@ -12,14 +12,14 @@ from weakref import WeakKeyDictionary
 from rapid import blocking
 from rapid._base.concurrency.futures import create_future
 from rapid._base.concurrency.threads import Thread, run_loop, start_thread
-from rapid._member.parsing import trim
 from rapid._member.runtime.feed import Feed
 from rapid._member.seeding.seeds import is_wildcard
-from rapid._tools.agent.address import ADMIN, admin_endpoint, is_loopback, is_token
+from rapid._tools.agent.address import ADMIN, admin_endpoint, is_loopback
 from rapid._tools.agent.control import MemberControl
 from rapid._tools.agent.recorder import Recorder
 from rapid.cluster import Cluster
 from rapid.errors import MissingExtraError, SettingsError, StateError
+from rapid.integrations.admin_token import choose_token
 from rapid.overlay.member import Endpoint
 from rapid.views.status import MemberState
 
@@ -48,9 +48,9 @@ class Admin:
     Mount it under any prefix, or give it a port of its own with :meth:`serve`. Then ``rapid why``,
     ``rapid locks``, ``rapid force-new-cluster`` and the other commands accept its URL as ``--admin``.
 
-    Anyone who can reach it can read the addresses and metadata of all members, and the names of shards and
-    locks. Restrict access to operators. It can be created before or after the member starts: its history
-    begins with the last 128 removals.
+    Only the probes and the metrics are open to all. Commands need the token, and so do queries, except with
+    :meth:`serve` on loopback. It can be created before or after the member starts: its history begins with
+    the last 128 removals.
 
     **In an application**, the endpoint differs from the agent's:
 
@@ -85,8 +85,8 @@ class Admin:
     Args:
         cluster: The member, asynchronous or blocking. With None, it is the one that
             :func:`rapid.integrations.fastapi.lifespan` has started for the application.
-        token: The secret that commands must send as ``Authorization: Bearer TOKEN``. Without it, all commands
-            are refused, even on loopback.
+        token: The secret that requests must send as ``Authorization: Bearer TOKEN``; by default
+            ``RAPID_ADMIN_TOKEN``. With neither, all that needs it is refused.
 
     Raises:
         SettingsError: An argument is not valid. An empty token is refused, because it would protect nothing.
@@ -99,9 +99,7 @@ class Admin:
             cluster = cluster._cluster
         if cluster is not None and not isinstance(cluster, Cluster):
             raise SettingsError("cluster", f"expected a rapid.Cluster or a blocking one, not {cluster!r}")
-        if token is not None and not (isinstance(token, str) and is_token(trim(token))):
-            raise SettingsError("token", "expected a secret of printable ASCII characters, or None")
-        self._cluster, self._token = cluster, token and trim(token)
+        self._cluster, self._token = cluster, choose_token(token)
         self._mounted: tuple[Cluster, ASGIApp] | None = None
         if cluster is not None:
             _find_recorder(cluster)
@@ -141,7 +139,8 @@ class Admin:
         except StateError as problem:
             return JSONResponse({"error": str(problem)}, 503)
         if self._mounted is None or self._mounted[0] is not cluster:  # a lifespan may start another member
-            access = AdminAccess(loopback=False, token=self._token, needs_token=True)
+            # behind a proxy, a stranger's request comes from loopback too
+            access = AdminAccess(loopback=False, token=self._token)
             self._mounted = cluster, _Routes(cluster, access, Counter()).application()
         return self._mounted[1]
 

@@ -20,7 +20,6 @@ def configure(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Make a running agent or application form a new cluster of the members that it reaches, after the"
         " majority was permanently lost. Rejected while a quorum answers, unless it waits for seeds."
-        " If it has a token, set RAPID_ADMIN_TOKEN."
     )
     remote.configure(parser)
     parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")

@@ -13,7 +13,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid leave``."""
     parser.description = (
         "Make a running agent leave its cluster and exit. Returns when the others have agreed on a view"
-        " without it. For an agent with an admin_token, set RAPID_ADMIN_TOKEN."
+        " without it."
     )
     remote.configure(parser)
 

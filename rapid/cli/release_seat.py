@@ -15,7 +15,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid release-seat``."""
     parser.description = (
         "Stop counting a stopped voter with a state file for the quorum. The agent must vote and have a"
-        " quorum. For an agent with an admin_token, set RAPID_ADMIN_TOKEN."
+        " quorum."
     )
     parser.add_argument("endpoint", metavar="HOST:PORT", help="the address of the stopped voter")
     remote.configure(parser)

@@ -15,7 +15,7 @@ from typing import Any, Never
 from urllib.parse import quote
 
 from rapid._member.parsing import trim
-from rapid._tools.agent.address import ADMIN, admin_url, is_token
+from rapid._tools.agent.address import ADMIN, admin_url
 from rapid._tools.agent.printable import printable
 from rapid.errors import WITHOUT_SSL, EndpointError, RapidError
 from rapid.overlay.member import Endpoint
@@ -64,7 +64,7 @@ class AgentClient:
             self._prefix = prefix
             with self._response("GET", "/alerts", ANSWER_TIMEOUT) as response:
                 body = response.read()
-                if response.status not in (200, 404) and prefix == given:
+                if response.status in (401, 403) or (response.status not in (200, 404) and prefix == given):
                     return  # the request itself will show the error
                 if response.status == 200 and body.startswith(b'{"alerts"'):
                     return
@@ -81,8 +81,6 @@ class AgentClient:
     def post(self, path: str, content: Answer | None = None) -> Answer:
         """Send a command, with its arguments if it has any, and return the answer once it is carried out."""
         headers = {"Content-Type": "application/json"}
-        if token := _token():
-            headers["Authorization"] = f"Bearer {token}"
         body = None if content is None else json.dumps(content)
         with self._response("POST", path, AGREEMENT_TIMEOUT, headers, body) as response:
             return self._read(response)
@@ -119,8 +117,9 @@ class AgentClient:
         if kind is None:
             raise Unreachable(f"cannot connect to {self.at} with https: {WITHOUT_SSL}")
         connection = kind(self.at.host, self.at.port, timeout=timeout)
+        credentials = {"Authorization": f"Bearer {token}"} if (token := _token()) else {}
         try:
-            connection.request(method, self._prefix + path, body, headers or {})
+            connection.request(method, self._prefix + path, body, credentials | (headers or {}))
             with connection.getresponse() as response:
                 yield response
         except TimeoutError:
@@ -178,7 +177,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         "--admin",
         metavar="[HOST:]PORT",
         help=f"the address or URL of an agent's admin endpoint, or of an application's rapid.admin.Admin"
-        f" ({VARIABLE}, else {ADMIN})",
+        f" ({VARIABLE}, else {ADMIN}); its token is read from {TOKEN}",
     )
     parser.add_argument("--json", action="store_true", help="print JSON instead of text")
 
@@ -189,7 +188,7 @@ def talk(command: str, args: argparse.Namespace, about: Callable[[AgentClient], 
         agent = AgentClient(*admin_url(args.admin or trim(os.environ.get(VARIABLE, "")) or ADMIN))
     except EndpointError as problem:
         return fail(command, f"{'--admin' if args.admin else VARIABLE}: {problem}", 2)
-    if (token := _token()) and not is_token(token):
+    if not ((token := _token()).isascii() and token.isprintable()):
         return fail(command, f"{TOKEN}: expected printable ASCII characters, without a line break", 2)
     try:
         agent.check_prefix()

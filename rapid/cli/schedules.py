@@ -19,8 +19,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid schedules``."""
     parser.description = (
         "List the schedules of the agent's cluster. 'reset NAME' makes one forget its past ticks and continue"
-        " with the next. 'delete NAME' removes its record, which frees one of the 1,024 names. For an agent"
-        " with an admin_token, set RAPID_ADMIN_TOKEN."
+        " with the next. 'delete NAME' removes its record, which frees one of the 1,024 names."
     )
     parser.add_argument(
         "action", nargs="?", choices=("list", *DONE), default="list", help="what to do (default: list)"

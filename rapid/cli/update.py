@@ -17,7 +17,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Change the metadata of a running agent, or whether it votes. Returns when the members have agreed on"
         " a view with the change. Each change is a new view for all members, so do not use it for load"
-        " figures. For an agent with an admin_token, set RAPID_ADMIN_TOKEN."
+        " figures."
     )
     parser.add_argument(
         "--metadata",

@@ -23,6 +23,8 @@ from rapid.integrations.fastapi import CurrentCluster, get_cluster, get_ring, li
 
 from .clusters import ANY, LOCAL
 
+BEARER = {"Authorization": "Bearer key"}
+
 
 @pytest.fixture
 def other() -> Iterator[blocking.Cluster]:
@@ -36,7 +38,7 @@ def application(other: blocking.Cluster) -> FastAPI:
         return Cluster(ANY, seeds=[other.endpoint], settings=LOCAL, metadata={"role": "web"})
 
     app = FastAPI(lifespan=lifespan(make))
-    app.include_router(router())
+    app.include_router(router(token="key"))
 
     @app.get("/me")
     async def me(cluster: CurrentCluster) -> str:
@@ -59,8 +61,22 @@ def test_it_joins_at_the_begin_and_leaves_at_the_end(other: blocking.Cluster) ->
         assert after.version == 2 * round_ + 3
 
 
+@pytest.mark.parametrize(("token", "status"), [(None, 403), ("key", 401)])
+def test_strangers_get_only_the_probes(
+    monkeypatch: pytest.MonkeyPatch, token: str | None, status: int
+) -> None:
+    if token:
+        monkeypatch.setenv("RAPID_ADMIN_TOKEN", token)
+    app = FastAPI(lifespan=lifespan(lambda: Cluster(ANY, settings=LOCAL)))
+    app.include_router(router())
+    with TestClient(app, headers={"Authorization": "Bearer wrong"}) as client:
+        answered = {path for path in app.openapi()["paths"] if client.get(path).status_code != status}
+        assert answered == {"/cluster/livez", "/cluster/readyz"}
+        assert client.get("/cluster", headers=BEARER).status_code == (200 if token else 403)
+
+
 def test_the_router(other: blocking.Cluster) -> None:
-    with TestClient(application(other)) as client:
+    with TestClient(application(other), headers=BEARER) as client:
         view = other.wait_for(size=2, timeout=15.0)
         name = {"cluster_id": view.cluster_id, "version": view.version, "digest": view.digest}
         assert client.get("/cluster/version").json() == name
@@ -143,7 +159,7 @@ def test_without_a_lifespan_the_error_says_what_to_do() -> None:
     app = FastAPI()
     app.include_router(router("/elsewhere"))
     with pytest.raises(rapid.StateError, match="lifespan"), TestClient(app) as client:
-        client.get("/elsewhere/version")
+        client.get("/elsewhere/livez")
 
 
 def test_starlette_alone(other: blocking.Cluster) -> None:

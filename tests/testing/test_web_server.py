@@ -19,12 +19,13 @@ from rapid.testing import LeftSimulation, Network, VirtualNetwork, virtual
 
 
 def connect(app):
-    return httpx2.AsyncClient(transport=httpx2.ASGITransport(app), base_url="http://app")
+    headers = {"Authorization": "Bearer key"}
+    return httpx2.AsyncClient(transport=httpx2.ASGITransport(app), base_url="http://app", headers=headers)
 
 
 def create_app(member):
     app = FastAPI(lifespan=fastapi.lifespan(member))
-    app.include_router(fastapi.router())
+    app.include_router(fastapi.router(token="key"))
     app.include_router(fastapi.metrics())
 
     @app.get("/own")

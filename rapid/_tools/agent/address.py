@@ -62,11 +62,6 @@ def admin_url(text: str) -> AdminUrl:
     return AdminUrl(at, quote(url[3].rstrip("/"), safe="/%:@"), is_secure)
 
 
-def is_token(text: str) -> bool:
-    """Return whether a text is valid as the admin token, which is sent in an HTTP header."""
-    return bool(text) and text.isascii() and text.isprintable()
-
-
 def is_loopback(host: str) -> bool:
     """Return whether a host is a loopback address or ``localhost``. Other names are not resolved."""
     if host.lower() == "localhost":

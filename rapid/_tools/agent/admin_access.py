@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from hmac import compare_digest
 
 from starlette.requests import Request
 from starlette.responses import JSONResponse
@@ -11,6 +10,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from rapid._tools.agent.address import is_loopback
 from rapid.errors import EndpointError
+from rapid.integrations.admin_token import find_refusal
 from rapid.overlay.member import Endpoint
 
 
@@ -20,8 +20,8 @@ class AdminAccess:
 
     There are no user accounts. On a loopback address, requests must name a loopback host, so that a web page
     cannot reach the endpoint through its own DNS name. Commands must have the content type of JSON, which a
-    page of another site cannot send without a preflight request. On any other address, commands need the
-    token.
+    page of another site cannot send without a preflight request. On any other address, queries and
+    commands need the token.
     """
 
     loopback: bool
@@ -37,26 +37,13 @@ class AdminAccess:
         return f"wrong host: {host!r}; this agent answers on loopback only, use 127.0.0.1"
 
     def problem(self, request: Request) -> tuple[int, str] | None:
-        """Return the status and reason for rejecting a command, or None when it is allowed."""
-        if request.headers.get("content-type", "").partition(";")[0] != "application/json":
+        """Return the status and reason for rejecting a query or a command, or None when it is allowed."""
+        is_command = request.method == "POST"
+        if is_command and request.headers.get("content-type", "").partition(";")[0] != "application/json":
             return 415, "wrong content type: a command must have application/json"
-        if self.token is not None:
-            # the agent's token is trimmed, and a client may send it as it was typed
-            given = request.headers.get("authorization", "").removeprefix("Bearer ").strip()
-            if not compare_digest(given.encode(), self.token.encode()):
-                return 401, f"wrong or missing token: set RAPID_ADMIN_TOKEN to the {self._token_name}"
-        elif self.needs_token:
-            return 403, "commands are disabled: the application created rapid.admin.Admin with no token"
-        elif not self.loopback:
-            return 403, (
-                "commands are disabled: the agent can be reached from other hosts and has no admin_token; set"
-                " one, serve on a loopback address, or end the agent with SIGTERM"
-            )
-        return None
-
-    @property
-    def _token_name(self) -> str:
-        return "token of the application's Admin" if self.needs_token else "admin_token of the agent"
+        if self.loopback and not (is_command and (self.needs_token or self.token)):
+            return None
+        return find_refusal(self.token, request.headers.get("authorization", ""))
 
 
 BODY = 64 * 1024

@@ -11,6 +11,7 @@ const SHOWN = 8;          // shards that a member's tile names before "and N mor
 const WIDEST = 30;        // characters of an address that widen a tile; longer addresses wrap
 const IDLE_MARK = "rapid.exclusive";  // a metadata key of the library, not of the application
 const RETRY = 2000;       // milliseconds until the next attempt after the agent refused a request
+const TOKEN_KEY = `rapid token ${location.pathname}`;
 
 const HEALTH = {  // for each state of the agent: a title, a severity and advice
   joining: ["Waiting for members", "wait", "This member has no view yet: it joins through its seeds, or waits until enough"
@@ -30,6 +31,8 @@ let view = { state: "joining", members: [], rings: [], alerts: [] };  // the ans
 let changes = [];                  // the answer to GET /views, the oldest first
 let selected = null;               // the endpoint of the member whose details are shown
 let connected = null;              // null until the event stream has opened or failed
+let refusal = null;                // the status and error with which the event stream was refused for want of a token
+let token = sessionStorage.getItem(TOKEN_KEY);  // lasts as long as the tab, and is sent only in a header
 let answered = false;              // whether `view` comes from the agent
 let placement = { members: {}, unplaced: [], moves: [] };  // the answer to GET /placement, if the agent has one
 let health = {};                   // the answer to GET /livez, which can change without an event
@@ -40,30 +43,60 @@ const tiles = new Map();           // node id -> the element of a member
 
 // -- the agent's data
 
-function connect() {
-  const stream = new EventSource("events");
-  stream.onopen = () => { connected = true; refresh(); };
-  // an application ends its streams after a few seconds, so that they cannot hold up its shutdown
-  let resumes = false;
-  stream.addEventListener("resume", () => { resumes = true; });
-  stream.onerror = () => {
-    if (resumes) { resumes = false; return; }
-    connected = false;
-    drawSoon();
-    // a browser tries again after a broken connection, but not after an answer such as 503
-    if (stream.readyState === EventSource.CLOSED) setTimeout(() => connect(), RETRY);
-  };
-  stream.onmessage = message => {
-    const event = JSON.parse(message.data);
-    if (event.event !== "alerts") { refresh(); return; }
-    if (asking) arrived.push(...event.alerts);
-    addNew(event.alerts);
-    drawSoon();
-  };
+const send = (path, headers = {}) =>
+  fetch(path, { cache: "no-store", headers: token ? { ...headers, Authorization: `Bearer ${token}` } : headers });
+
+// An EventSource cannot send the token.
+let lastEvent = "";
+async function connect() {
+  const resumes = await follow().catch(() => false);
+  if (resumes) return void connect();
+  connected = false;
+  drawSoon();
+  if (refusal?.status !== 401) return void setTimeout(() => connect(), RETRY);
+  byId("login").hidden = false;
+  byId("token").focus();
+}
+
+// Returns true if an application has ended the stream, as it does after a few seconds so that it cannot hold up its shutdown.
+async function follow() {
+  refusal = null;
+  const response = await send("events", lastEvent ? { "Last-Event-ID": lastEvent } : {});
+  if ([401, 403].includes(response.status)) refusal = { status: response.status, ...await response.json() };
+  if (!response.ok) return false;
+  connected = true;
+  refresh();
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "", resumes = false;
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = (rest + chunk.value).split("\n");
+    rest = lines.pop();
+    for (const line of lines) {
+      if (line === "event: resume") resumes = true;
+      else if (line.startsWith("id: ")) lastEvent = line.slice(4);
+      else if (line.startsWith("data: ") && !resumes) receive(JSON.parse(line.slice(6)));
+    }
+  }
+  return resumes;
+}
+
+function receive(event) {
+  if (event.event !== "alerts") return void refresh();
+  if (asking) arrived.push(...event.alerts);
+  addNew(event.alerts);
+  drawSoon();
+}
+
+function logIn(event) {
+  event.preventDefault();
+  sessionStorage.setItem(TOKEN_KEY, token = byId("token").value.trim());
+  byId("login").reset();
+  byId("login").hidden = true;
+  connect();
 }
 
 async function ask(path) {
-  const response = await fetch(path, { cache: "no-store" });
+  const response = await send(path);
   const answer = await response.json();
   if (!response.ok) throw new Error(answer.error);
   return answer;
@@ -294,6 +327,8 @@ function drawHealth(failed) {
     [word, kind, advice] = ["No connection", "bad", "The member does not answer, and this is its last known view. Check that it"
       + " runs; the page reconnects by itself."];
   }
+  if (refusal?.status === 401) [word, kind, advice] = [token ? "Wrong token" : "Token needed", "wait", "Enter this member's RAPID_ADMIN_TOKEN."];
+  if (refusal?.status === 403) [word, kind, advice] = ["No access", "bad", `${capital(refusal.error)}.`];
   put("state", word);
   put("advice", advice);
   put("summary", kind === "good" ? summary(failed) : "");
@@ -805,6 +840,7 @@ byId("side").addEventListener("click", event => {
   const { endpoint } = event.target.dataset;
   if (endpoint) select(endpoint, true);
 });
+byId("login").addEventListener("submit", logIn);
 byId("close").addEventListener("click", deselect);
 byId("filter").addEventListener("input", draw);
 byId("key").addEventListener("change", event => {

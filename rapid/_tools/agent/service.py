@@ -175,6 +175,7 @@ def _create_admin(configuration: AgentConfig, counts: Counter[str]) -> Serving:
         ) from None
     from rapid._tools.agent.address import is_loopback
     from rapid._tools.agent.metrics import exposition_of
+    from rapid.integrations.admin_token import choose_token
 
     at = configuration.admin_at()
     assert at is not None, "the caller has checked it"
@@ -183,7 +184,9 @@ def _create_admin(configuration: AgentConfig, counts: Counter[str]) -> Serving:
         from rapid._tools.agent.placement_file import PlacementFile
 
         placement = PlacementFile(configuration.placement).read
-    guard = AdminAccess(loopback=is_loopback(at.host), token=configuration.admin_token)
+    # local users who lack the secret must not command a member that has it
+    has_tls = bool(configuration.secret or configuration.secret_file or configuration.tls_ca)
+    guard = AdminAccess(is_loopback(at.host), choose_token(configuration.admin_token, "admin_token"), has_tls)
 
     @asynccontextmanager
     async def serve(agent: AgentService, record: ViewHistory, events: Events) -> AsyncIterator[Endpoint]:

@@ -247,10 +247,11 @@ def web():
     from rapid.integrations.fastapi import lifespan, metrics, router
 
     app = FastAPI(lifespan=lifespan(lambda: rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local())))
-    app.include_router(router())
+    with mock.patch.dict("os.environ", RAPID_ADMIN_TOKEN="key"):
+        app.include_router(router())
     app.include_router(metrics())
     found = set()
-    with TestClient(app) as client:
+    with TestClient(app, headers={"Authorization": "Bearer key"}) as client:
         for path, methods in app.openapi()["paths"].items():
             for method, operation in methods.items():
                 found |= {f"{path}?{each['name']}=" for each in operation.get("parameters", ())}

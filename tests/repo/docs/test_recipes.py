@@ -64,7 +64,7 @@ def agent(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> It
 @pytest.mark.parametrize("agent", ["web"], indirect=True)
 def test_the_fastapi_service_finds_the_owner_of_a_user(agent: blocking.Cluster) -> None:
     with TestClient(import_module("web").app) as client:
-        status = client.get("/cluster").json()
+        status = client.get("/cluster/readyz").json()
         found = [client.get(f"/users/{user}").json() for user in range(20)]
         metrics = client.get("/metrics").text
     assert status["size"] == 2
@@ -77,7 +77,7 @@ def test_the_fastapi_service_finds_the_owner_of_a_user(agent: blocking.Cluster) 
 def test_the_fastapi_consumers_run_all_shards_beside_an_agent(agent: blocking.Cluster) -> None:
     with TestClient(import_module("examples.sharded_orders").app) as client:
         found = wait_until(lambda: (shards := client.get("/shards").json())["running"] and shards, every=0.1)
-        assert client.get("/cluster").json()["size"] == 2
+        assert client.get("/cluster/readyz").json()["size"] == 2
     assert len(found["owners"]) == 12
     assert set(found["owners"].values()) == {found["me"]}
     assert set(found["running"]) == set(found["owners"])

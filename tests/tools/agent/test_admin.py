@@ -13,6 +13,7 @@ from importlib.resources import files
 from typing import Any
 
 import pytest
+from starlette.routing import Route
 from structlog.testing import capture_logs
 
 from rapid import (
@@ -27,6 +28,7 @@ from rapid import (
     StateError,
     WaitTimeout,
 )
+from rapid._tools.agent.admin import Admin
 from rapid._tools.agent.admin_access import AdminAccess
 from rapid._tools.agent.server import bound
 from tests.support.markers import SLOW
@@ -243,6 +245,7 @@ async def test_a_command_that_fails_says_why(stub: Stub, path: str, refusal: Rap
         (AdminAccess(loopback=False, token="key"), {**JSON, "Authorization": "Bearer é"}, 401),
         (AdminAccess(loopback=False, token="key"), {**JSON, "Authorization": "Bearer key"}, 200),
         (AdminAccess(loopback=True, token="key"), JSON, 401),
+        (AdminAccess(loopback=True, needs_token=True), JSON, 403),
     ],
 )
 async def test_whose_commands_are_obeyed(
@@ -250,8 +253,30 @@ async def test_whose_commands_are_obeyed(
 ) -> None:
     async with stub.serving(guard) as where:
         assert (await post(where, "/leave", headers))[0] == status
-        assert (await get(where, "/members"))[0] == 200
     assert stub.commands == ["leave"] * (status == 200)
+
+
+@pytest.mark.parametrize(("token", "status"), [(None, 403), ("key", 401)])
+async def test_strangers_get_only_the_page_the_probes_and_the_metrics(
+    stub: Stub, token: str | None, status: int
+) -> None:
+    guard = AdminAccess(loopback=False, token=token)
+    routes = Admin(stub, stub.record, stub.events, guard, placement=dict).application().routes
+    async with stub.serving(guard, placement=dict) as where:
+        answers = {}
+        for route in routes:
+            assert isinstance(route, Route)
+            for method in route.methods or ():
+                path = f"{route.path}?token=key&x=/livez"
+                answers[route.path, method] = (await asyncio.to_thread(ask, where, path, method, JSON))[0]
+        allowed = await asyncio.to_thread(ask, where, "/members", "GET", {"Authorization": "bearer key"})
+    assert {path for (path, _), one in answers.items() if one != status} == {
+        "/",
+        "/livez",
+        "/readyz",
+        "/metrics",
+    }
+    assert allowed[0] == (200 if token else 403)
 
 
 @pytest.mark.parametrize(

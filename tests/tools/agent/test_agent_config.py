@@ -10,6 +10,7 @@ import pytest
 
 from rapid import TLS, Endpoint, Settings, SettingsError
 from rapid._tools.agent.agent_config import AgentConfig
+from rapid._tools.agent.service import AgentService
 
 NO_FILES: dict[str, Any] = {
     "tls_ca": "/nowhere/ca.pem",
@@ -62,9 +63,9 @@ def test_the_admin_endpoint_is_off_unless_asked_for() -> None:
     assert AgentConfig(admin="7480").admin_at() == Endpoint("127.0.0.1", 7480)
     with pytest.raises(SettingsError, match="admin: invalid address 'x'"):
         AgentConfig(admin="x").admin_at()
-    for token in ("", "a\nb", "é"):
-        with pytest.raises(SettingsError, match="admin_token: expected a secret"):
-            AgentConfig(admin="7480", admin_token=token).admin_at()
+    for token in ("", "a\nb", "é", "${ADMIN_TOKEN}", "arn:aws:ssm:eu-west-1:1:parameter/token"):
+        with pytest.raises(SettingsError, match=r"admin_token: (expected a secret|got a path)"):
+            AgentService(AgentConfig(listen="127.0.0.1:0", admin="7480", admin_token=token), print)
 
 
 def test_all_that_tls_takes_can_be_said(tmp_path: Path) -> None:

@@ -31,9 +31,9 @@ PREFIX = "/ops/rapid"
 
 
 @pytest.fixture(autouse=True)
-def no_variables(monkeypatch):
+def variables(monkeypatch):
     monkeypatch.delenv("RAPID_ADMIN", raising=False)
-    monkeypatch.delenv("RAPID_ADMIN_TOKEN", raising=False)
+    monkeypatch.setenv("RAPID_ADMIN_TOKEN", "key")
 
 
 @pytest.fixture
@@ -149,9 +149,10 @@ async def test_members_names_the_grantor_and_leave_says_that_the_process_stays(c
 
 @pytest.mark.parametrize("way", ["mounted", "served"])
 async def test_without_a_token_every_command_is_off_also_on_loopback(way, command, monkeypatch):
-    monkeypatch.setenv("RAPID_ADMIN_TOKEN", "any")
+    monkeypatch.delenv("RAPID_ADMIN_TOKEN")
     async with Cluster(ANY, settings=LOCAL) as cluster:
         admin = Admin(cluster)
+        monkeypatch.setenv("RAPID_ADMIN_TOKEN", "any")
         async with mounted(admin) if way == "mounted" else admin.serve(0) as url:
             for arguments in (
                 ["leave"],
@@ -162,8 +163,8 @@ async def test_without_a_token_every_command_is_off_also_on_loopback(way, comman
                 ["schedules", "delete", "a"],
             ):
                 status, said = await command(url, *arguments)
-                assert (status, "commands are disabled" in said) == (1, True)
-            assert (await command(url, "members"))[0] == 0
+                assert (status, "the server has none" in said) == (1, True)
+            assert (await command(url, "members"))[0] == (way == "mounted")
         assert (cluster.view.version, cluster.status.is_ready) == (1, True)
 
 
@@ -178,6 +179,15 @@ async def test_a_command_needs_the_whole_token_also_on_loopback(way, command, mo
                 assert (status, "wrong or missing token" in said, cluster.me.metadata) == (1, True, {})
             monkeypatch.setenv("RAPID_ADMIN_TOKEN", "key")
             assert (await command(url, "update", "--metadata", "a=b"))[0] == 0
+
+
+async def test_a_mounted_endpoint_tells_nothing_without_the_token(command, monkeypatch):
+    async with Cluster(ANY, settings=LOCAL) as cluster, mounted(Admin(cluster)) as url:
+        assert (await asyncio.to_thread(get, f"{url}/readyz"))[0] == 200
+        monkeypatch.delenv("RAPID_ADMIN_TOKEN")
+        for given, name in ((url, "members"), (url, "watch"), (f"{url}/members", "locks")):
+            status, said = await command(given, name)
+            assert (status, "wrong or missing token" in said) == (1, True)
 
 
 def test_a_blocking_member_is_served_before_its_start_and_after_its_end(monkeypatch):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import pytest
 
 import rapid
+from rapid._tools.agent.admin_access import AdminAccess
 from rapid.admin import Admin, _Routes
 from rapid.detection.alert import AlertReason, Status
 from rapid.overlay.member import Endpoint, Member
@@ -84,7 +86,7 @@ async def opened(url: str, scheme: Literal["light", "dark"] = "light") -> AsyncI
             yield page
         finally:
             await browser.close()
-    assert problems == []
+    assert [one for one in problems if not re.search("status of 40[13]", one)] == []
 
 
 def tile(page: Page, endpoint: Endpoint) -> Locator:
@@ -612,11 +614,21 @@ async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_
     async with AsyncExitStack() as stack:
         a = await join(stack, metadata={markup: markup})
         await stack.enter_async_context(rapid.shards(a, [markup], idle, name=markup))
-        url = await stack.enter_async_context(mounted(Admin(a)))
+        url = await stack.enter_async_context(mounted(Admin(a, token="s3cr3t")))
         page = await stack.enter_async_context(opened(url))  # without the slash at its end
         requested: list[str] = []
         page.on("request", lambda request: requested.append(request.url))
+        for state, typed in (("Token needed", "wrong"), ("Wrong token", "s3cr3t")):
+            await text(page, "#state", state)
+            await count(page, ".tile", 0)
+            await page.get_by_label("admin token").fill(typed)
+            await page.keyboard.press("Enter")
         await text(page, "#state", "Healthy")
+        await page.reload()
+        await text(page, "#state", "Healthy")
+        assert await page.locator("#login").is_hidden()
+        assert not [one for one in (page.url, *requested) if "s3cr3t" in one]
+        requested.clear()
         await playwright.expect(tile(page, a.endpoint)).to_contain_text(f"{markup}={markup}")
         await playwright.expect(tile(page, a.endpoint)).to_contain_text(f"{markup}: {markup}")
 
@@ -633,6 +645,13 @@ async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_
         assert "No connection" not in await page.evaluate("states")
         assert await page.locator("img, .tile b:has(img)").count() == 0
         assert all(one.startswith(f"{url}/") for one in requested)
+
+
+@pytest.mark.verify
+async def test_a_member_without_a_token_says_how_to_get_access() -> None:
+    async with Stub().serving(AdminAccess(loopback=False)) as where, opened(f"http://{where}/") as page:
+        await text(page, "#state", "No access")
+        await contains(page, "#advice", "RAPID_ADMIN_TOKEN")
 
 
 @pytest.mark.verify

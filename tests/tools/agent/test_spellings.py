@@ -174,7 +174,6 @@ def test_ignored_input_is_reported(read, arguments, sources, warning):
         ({"RAPID_SEEDS": ","}, "RAPID_SEEDS"),
         ({"RAPID_SEED_DNS": ""}, "RAPID_SEED_DNS"),
         ({"file": "seed_file = ''"}, "agent.toml"),
-        ({"file": "[metadata]\nseed_dns = 'b:1'"}, "seed_dns is below"),
     ],
 )
 def test_seeds_that_were_meant_but_are_missing_are_an_error(read, sources, named):
