@@ -102,11 +102,16 @@ class Sources:
     """The modules of one package, read and never run."""
 
     def __init__(self, package: Path) -> None:
-        self.trees = {
-            self._name(package, file): ast.parse(file.read_text(encoding="utf-8"), str(file))
-            for file in sorted(package.rglob("*.py"))
-            if ".build" not in file.parts  # the environments of the benchmarks' peers
+        # .build has the environments of the benchmarks' peers
+        files = {
+            self._name(package, one): one
+            for one in sorted(package.rglob("*.py"))
+            if ".build" not in one.parts
         }
+        self.trees = {
+            name: ast.parse(one.read_text(encoding="utf-8"), str(one)) for name, one in files.items()
+        }
+        self._paths = {name: one.relative_to(package.parent).with_suffix("") for name, one in files.items()}
         self._packages = {self._name(package, file) for file in package.rglob("__init__.py")}
         self.root = package.name
 
@@ -121,6 +126,10 @@ class Sources:
 
     def core(self) -> list[str]:
         return [module for module in self.trees if self.layer(module) in BELOW | PLAIN | TOLD]
+
+    def import_path(self, module: str) -> str:
+        """The name by which Python finds a module, with the group that these tests leave out."""
+        return ".".join(self._paths[module].parts).removesuffix(".__init__")
 
     def imports(self, module: str) -> Iterator[tuple[str, int]]:
         """Each module named by an import anywhere in the text, in functions too, and its line.
@@ -563,7 +572,7 @@ def test_the_package_imports_nothing_that_only_a_checkout_has(sources: Sources) 
 
 
 def test_importing_the_core_loads_no_io(sources: Sources) -> None:
-    assert loaded_by(sources.core(), PACKAGE.parent) == []
+    assert loaded_by([*map(sources.import_path, sources.core())], PACKAGE.parent) == []
 
 
 def planted(tmp_path: Path, **modules: str) -> Sources:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import rapid
-from rapid._base.arguments import require_flag
+from rapid._base.arguments import require_bool
 from rapid._base.callables import require_function
 from rapid._base.concurrency.calling import attempt_apart
 from rapid._base.concurrency.mailbox import Mailbox
@@ -104,7 +104,7 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
         **options: Any,
     ) -> None:
         super().__init__(channel=channel, write_only=write_only, logger=logger, json=json)
-        require_flag("write_only", write_only or False)
+        require_bool("write_only", write_only or False)
         require_name("channel", channel if isinstance(channel, str) else str(channel), "socketio:")
         if missed is not None:
             require_function("missed", missed, 0, "a function without arguments")

@@ -92,7 +92,7 @@ import os, sys
 from concurrent.futures import ThreadPoolExecutor
 import {first}, {second}
 from rapid import Settings, StateError, blocking
-from rapid import grpc_import as fork_support
+from rapid._base import grpc_import as fork_support
 S = Settings.local()
 
 def work():

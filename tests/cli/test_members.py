@@ -8,7 +8,7 @@ import pytest
 
 import rapid
 from rapid._member.runtime import member_listing
-from rapid._member.transport import status_client, status_service
+from rapid._member.transport import status_service
 from rapid.cli import main
 from rapid.overlay.member import METADATA_LIMIT, Endpoint, Member, NodeId
 from rapid.proto.values import MEMBERS_LIMIT
@@ -55,16 +55,6 @@ async def test_any_member_lists_all_with_their_metadata(ask, tmp_path):
         [row] = [line for line in text.splitlines() if line.startswith(f"{a.endpoint} ")]
         assert ("role=cache" in row, "voter" in row, "\x1b" in text) == (True, True, False)
         assert (await ask(b.endpoint))[:2] == (3, "")
-
-
-async def test_a_member_that_ignores_the_request_gives_the_addresses_and_a_warning(ask, monkeypatch):
-    monkeypatch.setattr(status_service, "LISTING", ("unknown", "1"))
-    assert status_client.LISTING != status_service.LISTING  # or the client would ask for the new name
-    async with members(1, metadata={"role": "cache"}) as (a,):
-        code, text, err = await ask(a.endpoint)
-        assert (code, text.splitlines()[-1].split()) == (0, [str(a.endpoint), "self"])
-        assert "only addresses" in err
-        assert "voter" not in text
 
 
 async def test_the_status_carries_only_addresses():

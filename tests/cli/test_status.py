@@ -134,21 +134,6 @@ async def test_a_member_answers_before_it_joins_and_while_its_loop_is_blocked(ca
         await cluster.close()
 
 
-async def test_an_older_release_gets_a_row_and_is_no_problem(status, monkeypatch):
-    async with members(2) as (a, b):
-        service = type(transport_of(b)).__module__ + "._Service.service"
-        serve = rapid._member.transport.transport._Service.service
-
-        def serve_as_before(self, details):
-            is_unknown = details.method == STATUS_METHOD and self._transport is transport_of(b)
-            return None if is_unknown else serve(self, details)
-
-        monkeypatch.setattr(service, serve_as_before)
-        code, said = await status(a.endpoint)
-        [row] = [line for line in said.splitlines() if line.startswith(str(b.endpoint))]
-        assert (code, "0.3.0 or older" in row) == (0, True)
-
-
 @pytest.mark.parametrize(
     "spoil",
     [

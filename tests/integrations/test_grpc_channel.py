@@ -17,7 +17,6 @@ import pytest
 import rapid
 from rapid import Cluster, Endpoint, Member, NodeId, View
 from rapid.integrations.grpc_channel import FollowingChannel, target, targets
-from tests.support.markers import SLOW
 from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, until_agreed
@@ -158,17 +157,14 @@ async def test_in_turn() -> None:
         assert set(channel.targets.values()) == set(answers)
 
 
-@pytest.mark.parametrize("beside_older", [False, pytest.param(True, marks=SLOW)])
-async def test_a_sick_member_gets_no_turns_and_keys_only_beside_older_members(beside_older: bool) -> None:
+async def test_a_sick_member_gets_no_turns_and_no_keys() -> None:
     async with services(1) as (caller, [well]), AsyncExitStack() as stack:
-        sick = await served(stack, [caller.endpoint], lambda: False)
+        await served(stack, [caller.endpoint], lambda: False)
         await caller.wait_for(3, timeout=45)
-        if beside_older:
-            await caller.update(metadata={"rapid.level": "5"})  # as a durable member of 0.4.0 states it
         channel = await stack.enter_async_context(FollowingChannel(caller, "grpc"))
         assert {await stub(channel)("hello") for _ in range(4)} == {well.address}
         owners = {await stub(channel.keyed(key))("hello") for key in range(40)}
-        assert owners == {well.address, *[sick.address] * beside_older}
+        assert owners == {well.address}
         await well.cluster.leave()
         await until(lambda: not channel.targets)
         with pytest.raises(rapid.PlacementError):

@@ -70,12 +70,12 @@ def decode_request(payload: bytes) -> tuple[Scope, bytes]:
         scope |= {name: tuple(scope[name]) for name in ("client", "server") if scope.get(name)}
     except (AttributeError, TypeError, ValueError) as error:
         raise WireError("call") from error
-    forwarding = scope.get("rapid", {})  # 0.2.0 sends none
+    forwarding = scope.get("rapid")
     if not (isinstance(scope.get("path"), str) and "headers" in scope and isinstance(forwarding, dict)):
         raise WireError("call")
     if any(not isinstance(forwarding[key], kind) for key, kind in _FORWARDING.items() if key in forwarding):
         raise WireError("call")
-    if forwarding and not 0 <= forwarding.get("tunnel", -1) < 1 << 64:
+    if not 0 <= forwarding.get("tunnel", -1) < 1 << 64:
         raise WireError("call")
     for headers in forwarding.get("trace", {}).values():
         if not (isinstance(headers, dict) and all(isinstance(text, str) for text in headers.values())):

@@ -128,14 +128,12 @@ class _Caller:
         self._timers = [self._loop.call_later(timeout, self.gone.set)]
 
     def takes_stream(self, has_events: bool) -> bool:
-        """Return whether the calling member can relay a streamed response. Members of 0.3.0 cannot."""
-        return "sender" in self.forwarding and bool(
-            self.forwarding.get("events" if has_events else "streams")
-        )
+        """Return whether the calling member can relay a streamed response."""
+        return not has_events or bool(self.forwarding.get("events"))
 
     def watch(self) -> None:
         """Open a tunnel to the calling member after a delay, to learn if the client disconnects."""
-        if "sender" in self.forwarding and self.local is None and len(self._timers) == 1:
+        if self.local is None and len(self._timers) == 1:
             self._timers.append(self._loop.call_later(WATCH_DELAY, self.open_tunnel))
 
     def open_tunnel(self) -> Tunnel | None:
@@ -208,9 +206,9 @@ class Owner:
         Return the marker ``STREAM`` instead if the application begins to stream its response.
         """
         scope, body = self._decode(payload)
-        forwarding = scope.pop("rapid", {})
+        forwarding = scope.pop("rapid")
         self._complete(scope, self._lifespan["state"], shard, token)
-        local = self.waiting.get(forwarding.get("tunnel"))
+        local = self.waiting.get(forwarding["tunnel"])
         caller = _Caller(self._cluster, self._tunnels, forwarding, local, self._timeout)
         try:
             return await self._run_request(shard, scope, body, caller)
@@ -321,7 +319,7 @@ class Owner:
     async def accept(self, at: rapid.Endpoint, request: bytes) -> bytes:
         """Begin to serve a WebSocket or a stream whose client is connected to another member."""
         scope, _ = self._decode(request)
-        forwarding, sender = scope.pop("rapid", {}), self._cluster.view.member(at)
+        forwarding, sender = scope.pop("rapid"), self._cluster.view.member(at)
         if forwarding.get("events"):
             return ORDINARY
         shard, term = self._terms.get(forwarding.get("shard"), (None, None))

@@ -207,7 +207,7 @@ class Rivals:
         context = self._context
         if isinstance(heard, ProbeAck):
             is_linked = heard.sequence in map(number_seed, context.seeds)
-        else:  # older releases give most probes to a seed the number 0
+        else:
             is_search = heard.target == ANY_NODE and heard.sequence in (0, number_seed(context.me))
             is_linked = is_search and heard.size > 0 and context.me in context.known_seeds
         if is_linked and context.witness is None and heard.cluster_name not in self._names:

@@ -145,7 +145,7 @@ class Siblings:
 
         A pod that may grant leases wins, then one that may resume granting them, and then the older one.
         """
-        # an older version resumes without a search, and does not say whether it can
+        # a pod without a witness resumes without a search, and does not say whether it can
         has_claim = bool(record.is_rival) if ack.has_claim is None else ack.has_claim
         return ack.cleared or (record.sibling.is_older if has_claim == self._has_claim() else has_claim)
 

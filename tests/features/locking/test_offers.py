@@ -11,6 +11,7 @@ from rapid.errors import NotExecuted
 from rapid.overlay.member import LEVEL_KEY, METADATA_LIMIT
 from rapid.testing import virtual
 from tests.features.locking.stage import Stage
+from tests.support.internals import node_of
 
 
 @pytest.fixture
@@ -68,7 +69,7 @@ async def test_the_level_of_a_durable_member_takes_nothing_from_its_metadata(net
     full = {"k": "v" * (METADATA_LIMIT - 1)}
     a, b = await network.start(2, durable=True)
     assert a.view.member(b.endpoint).metadata == {}
-    assert LEVEL_KEY in a._run.driver.configuration.member(b.endpoint).metadata
+    assert LEVEL_KEY in node_of(a).configuration.member(b.endpoint).metadata
     await network.spawn(b, b.update(metadata=full))
     c = await network.add(durable=True, metadata=full)
     assert c.view.member(b.endpoint).metadata == c.view.member(c.endpoint).metadata == full

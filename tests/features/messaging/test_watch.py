@@ -103,7 +103,7 @@ async def test_random_faults_leave_no_silent_gap(network):
 
 
 @virtual
-async def test_a_sender_of_the_last_release_is_polled_by_all(network, monkeypatch):
+async def test_a_sender_that_raises_no_alarms_is_polled_by_all(network, monkeypatch):
     compose, old = exchange.Exchange._compose, []
 
     def compose_without_flag(self, *arguments):

@@ -9,7 +9,6 @@ import pytest
 from fastapi import FastAPI
 from starlette.routing import Host, Mount
 
-from rapid.integrations.asgi import ShardMiddleware
 from rapid.integrations.asgi.keys import path_key
 
 ID = "123e4567-e89b-12d3-a456-426614174000"
@@ -28,8 +27,8 @@ def create_app(path, kind, *, is_old=False):
     return app
 
 
-def find_keys(template, routes, paths, legacy=False, **scope):
-    key = path_key(template, lambda: routes, legacy=legacy)
+def find_keys(template, routes, paths, **scope):
+    key = path_key(template, lambda: routes)
     return {key({"type": "http", "method": "GET", "path": path, **scope}) for path in paths}
 
 
@@ -74,36 +73,3 @@ def test_the_key_is_found_below_a_mount_a_host_and_a_root_path():
 def test_a_key_of_text_stays_as_it_was_written():
     plain = ID.replace("-", "")
     assert find_keys("/u/{id:str}", create_app("/u/{id}", UUID).routes, [f"/u/{plain}"]) == {plain}
-
-
-@pytest.mark.parametrize(
-    ("template", "route", "kind", "written", "legacy", "present"),
-    [
-        ("/u/{id}", "/u/{id}", int, "042", "42", "42"),
-        ("/u/{id}", "/u/{id}", UUID, ID.upper(), ID, ID),
-        ("/u/{id}", "/u/{id}.json", int, "42.json", "42.json", "42"),
-        ("/u/{id}", "/u/{id:int}", int, "42\n", "42\n", "42"),
-        ("/u/{id:int}", "/u/{id}", int, "42.0", "42.0", "42"),
-        ("/u/{id}", "/u/{id}", IPv6Address, "::0001", "::0001", "::1"),
-        (
-            "/u/{id}",
-            "/u/{id}",
-            datetime,
-            "2024-01-01T01:00+01:00",
-            "2024-01-01T01:00:00+01:00",
-            "2024-01-01T00:00:00+00:00",
-        ),
-    ],
-)
-def test_legacy_keys_are_those_of_0_3_0(template, route, kind, written, legacy, present):
-    app, scope = (
-        create_app(route, kind, is_old=True),
-        {"type": "http", "method": "GET", "path": f"/u/{written}"},
-    )
-    assert ShardMiddleware(app, key=template, legacy_keys=True)._key(scope) == legacy
-    assert ShardMiddleware(app, key=template)._key(scope) == present
-
-
-def test_legacy_keys_ignore_the_routes_of_a_host():
-    routes, headers = [Host("api.example", create_app("/u/{id}", int))], [(b"host", b"api.example")]
-    assert find_keys("/u/{id}", routes, ["/u/042"], legacy=True, headers=headers) == {"042"}

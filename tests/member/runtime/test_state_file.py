@@ -274,6 +274,7 @@ def test_a_file_or_folder_that_is_read_only_is_refused_at_once() -> None:
 
 FULL = """
 import resource, sys
+from rapid import NodeId
 from rapid.errors import StateFileError
 from tests.member.runtime.test_state_file import *
 

@@ -6,28 +6,19 @@ import tempfile
 from pathlib import Path
 
 import rapid
-from rapid.protocol.frozen_texts import decode
 from rapid.testing import VirtualNetwork
 from tests.virtual.diagnosis.operator import Operator
 from tests.virtual.diagnosis.service import Service, idle
 
-SHARED_CAUSES = {"probation", "starved", "gathering", "witness", "other_release", "lookup"}
-"""The causes that ``rapid status`` of 0.8.0 finds by their phrases."""
-
 
 def require_plain(text):
-    assert type(text) is str, "serializers and older releases know no subclass"
+    assert type(text) is str, "serializers know no subclass"
     return text
 
 
 async def ask(network, *addresses, operator=None):
-    answers, findings = await (operator or Operator(network)).examine(*addresses, patience=3)
-    lines = [f"{one.code}: {one.text} {one.remedy}" for one in findings]
-    for report in filter(None, (one.report for one in answers)):
-        phrased = {cause.name.lower() for cause in decode(report["reason"] or "").causes}
-        if lost := SHARED_CAUSES.intersection(report["causes"]) - phrased:
-            lines.append(f"FROZEN {sorted(lost)}")
-    return lines
+    _, findings = await (operator or Operator(network)).examine(*addresses, patience=3)
+    return [f"{one.code}: {one.text} {one.remedy}" for one in findings]
 
 
 def keep_failing(network, errors, address=None, **options):
@@ -167,8 +158,8 @@ STORIES = {
     a_partition_follows_a_pause: (["latest: the network failed"], "latest: .*did not run"),
     a_member_accepts_no_new_connection: (["no_answer.*limit of open files"], "host is down"),
     a_host_is_down: (["no_answer.*host is down"], "open files"),
-    a_member_is_on_probation: (["not_a_member.*a restart ends the wait"], "FROZEN"),
-    the_seed_provider_fails: (["not_a_member.*first check its name servers"], "FROZEN|firewall"),
+    a_member_is_on_probation: (["not_a_member.*a restart ends the wait"], "firewall"),
+    the_seed_provider_fails: (["not_a_member.*first check its name servers"], "firewall"),
     joiners_are_refused: (["JoinError.*the MTU", "JoinError.*the cluster's h=9"], "silent seed"),
     most_voters_restart: (["quorum lost.* none: the seeds found"], "repair the network"),
 }

@@ -20,7 +20,6 @@ from rapid._base.grpc_import import grpc
 from rapid._member.process.loop_thread import loop_thread
 from rapid._member.transport.calls import PAYLOAD_LIMIT, Calls
 from rapid._member.transport.calls import client as call_client
-from rapid._member.transport.calls import server as call_server
 from rapid._member.transport.calls import service as call_service
 from rapid._member.transport.calls.frames import NODE_ID, SENDER, Inbox
 from rapid._member.transport.streams import CALLS_METHOD
@@ -409,19 +408,14 @@ async def test_a_failed_call_is_freed_without_the_garbage_collector(group: Group
         gc.enable()
 
 
-@pytest.mark.parametrize(("is_old", "count"), [(False, 3), (True, 46)])
-async def test_frames_are_as_large_as_the_peer_reads_them(
-    group: Group, monkeypatch: pytest.MonkeyPatch, is_old: bool, count: int
-) -> None:
-    if is_old:  # neither end finds the other's mark, as with a member of 0.2.0
-        monkeypatch.setattr(call_server, "EXTENDED", ("rapid-other", "1"))
+async def test_a_large_call_takes_few_frames(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
     a, b = await group.add(), await group.add()
     await a.call(b)
     frames: Counter[object] = Counter()
     unpack = Inbox.unpack
     monkeypatch.setattr(Inbox, "unpack", lambda inbox, frame: frames.update([inbox]) or unpack(inbox, frame))
     assert await a.call(b, bytes(3_000_000)) == bytes(3_000_000)
-    assert list(frames.values()) == [count, count]
+    assert list(frames.values()) == [3, 3]
     with pytest.raises(ServiceAbsent):
         await a.calls.request(b.me, "absent", b"", 30)
 
