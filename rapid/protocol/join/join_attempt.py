@@ -334,9 +334,8 @@ class JoinAttempt:
         self._contacts.answers.record(asked.seed, Answer.MISNAMED if reply.recent else Answer.FOREIGN)
         mine, theirs = self._outbox.cluster_name, reply.cluster_name
         detail = f"this process has the cluster name {mine!r}, and the seed has {theirs!r}"
-        waits = self._founds and (
-            self.founding.is_electing or (self._contacts.is_first_seed and self.member.votes)
-        )
+        elects = self.founding.is_electing and self._context.expected_size > 1
+        waits = self._founds and (elects or (self._contacts.is_first_seed and self.member.votes))
         if waits and self._context.witness is not None and not reply.recent:
             detail += "; it founds no cluster while the witness lists a running replica with another name"
         return self._on_refusal(reply.sender, Reason(detail, Cause.OTHER_NAME), asked, now, final=not waits)
