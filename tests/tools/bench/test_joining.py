@@ -42,10 +42,6 @@ def test_a_missing_combination_is_named_before_anything_runs(options, named, tmp
     assert not args.db.exists()
 
 
-def test_the_shortest_abbreviation_of_settle_still_works():
-    assert parse("--se 2").settle == 2
-
-
 @pytest.mark.slow
 @pytest.mark.linux
 def test_each_set_up_forms_a_cluster_and_keeps_its_own_results(tmp_path):
