@@ -10,6 +10,7 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from rapid._base.values import named_in
 from rapid._features.work.shards import shards
 from rapid._features.work.singleton import singleton
 from rapid.declarative.connections import require_location
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from rapid.declarative.rules import Rules
 
 
+@named_in("rapid.declarative")
 class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as rapid.shards does
     """:class:`rapid.shards` placed by a SQL policy: ``async with placed_shards(...) as block:``.
 

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from rapid._base.values import named_in
 from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
 
@@ -21,6 +22,7 @@ POLL = 0.02
 """Seconds between two checks of the lease's end in :meth:`Lease.renewed`."""
 
 
+@named_in("rapid")
 class Lease:
     """A time-limited permission to do exclusive work. It never blocks, and can be used on any thread.
 
