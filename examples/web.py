@@ -19,7 +19,6 @@ def member() -> rapid.Cluster:
         advertise=os.environ.get("ADVERTISE", "auto" if listen.startswith(("0.0.0.0:", "[::]:")) else None),
         seeds=seeds or rapid.discovery.directory(directory),
         cluster_name=os.environ.get("CLUSTER_NAME", "web"),
-        tls=rapid.TLS.from_environment(required=not listen.startswith("127.")),  # reads RAPID_SECRET
     )
 
 

@@ -83,7 +83,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            # the admin endpoint requires this token for commands, and `rapid leave` sends it
+            # the admin endpoint requires this token for all but the probes and metrics, and the commands send it
             - name: RAPID_ADMIN_TOKEN
               valueFrom: {secretKeyRef: {name: rapid-admin, key: token}}
           ports:

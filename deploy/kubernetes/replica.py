@@ -47,7 +47,6 @@ async def main() -> None:
         rapid.Endpoint(host, PORT),
         seeds=discovery.witness(discovery.dns(os.environ["REPLICAS"], PORT), wait=wait),
         cluster_name=os.environ["CLUSTER_NAME"],
-        tls=rapid.TLS.from_environment(),
     )
     cluster.subscribe(log_change)
     probes = await asyncio.start_server(answer_probe, host, 8000)

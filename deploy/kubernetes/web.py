@@ -39,7 +39,6 @@ async def bind(port: int) -> rapid.Cluster:
         rapid.Endpoint(os.environ["POD_IP"], port),
         seeds=discovery.witness(pods, wait=os.environ.get("WITNESS_WAIT")),
         cluster_name=os.environ["CLUSTER_NAME"],
-        tls=rapid.TLS.from_environment(),
     )
     await cluster.bind()
     return cluster

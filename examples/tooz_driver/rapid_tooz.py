@@ -74,10 +74,7 @@ class Process:
         self.holds: dict[ExitStack, None] = {}
         self._changing = threading.Lock()
         settings = rapid.Settings.lan(join_timeout=TIMEOUT, lease=LEASE)
-        tls = rapid.TLS.from_environment(required=False)
-        if tls is None and not listen.startswith(("127.", "localhost:", "[::1]")):
-            logging.getLogger(__name__).warning("listening on %s without TLS: set RAPID_SECRET", listen)
-        cluster = blocking.Cluster(listen, seeds=seeds, votes=votes, settings=settings, tls=tls)
+        cluster = blocking.Cluster(listen, seeds=seeds, votes=votes, settings=settings)
         with ExitStack() as stack:
             stack.enter_context(cluster)
             self.locks = stack.enter_context(blocking.locks(cluster, "tooz"))

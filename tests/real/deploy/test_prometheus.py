@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
 import shutil
 import subprocess
 import sys
@@ -27,10 +28,12 @@ HERE = Path(__file__).parent
 SHIPPED = ROOT / "deploy" / "prometheus"
 RULES = yaml.safe_load((SHIPPED / "alerts.yml").read_text(encoding="utf-8"))["groups"][0]["rules"]
 RAPID = [sys.executable, "-m", "rapid"]
+TOKEN = secrets.token_hex(16)
 
 
 @pytest.fixture(autouse=True)
-def programs() -> None:
+def programs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RAPID_ADMIN_TOKEN", TOKEN)
     if not (shutil.which("prometheus") and shutil.which("promtool")):
         pytest.fail("prometheus or promtool not found: run make prometheus", pytrace=False)
 
@@ -58,7 +61,7 @@ class Agent(NamedTuple):
 
 
 class Servers:
-    """Starts agents, a worker and Prometheus on loopback, each at a port that the system chooses."""
+    """Starts agents, a worker and Prometheus on free ports. The agents listen so that they need the token."""
 
     def __init__(self, stack: ExitStack, directory: Path) -> None:
         self._stack = stack
@@ -66,9 +69,9 @@ class Servers:
         self._prometheus = ""
 
     def start_agent(self, name: str, *options: str) -> Agent:
-        command = [*RAPID, "agent", "--listen=127.0.0.1:0", "--admin=127.0.0.1:0", "--json", *options]
+        command = [*RAPID, "agent", "--listen=127.0.0.1:0", "--admin=0.0.0.0:0", "--json", *options]
         process, log = self._start(name, command)
-        admin = _find(log, r'"url": "http://([\d.:]+)')
+        admin = "127.0.0.1:" + _find(log, r'"url": "http://[\d.]+:(\d+)')
         _find(log, r'"event": "(view)"')
         # the agents share a host, so each announces its own port
         subprocess.run([*RAPID, "update", f"--admin={admin}", f"--metadata=metrics={admin}"], check=True)
@@ -86,6 +89,7 @@ class Servers:
         (job,) = configuration["scrape_configs"]
         for source, agent in zip(job["http_sd_configs"], agents, strict=True):
             source.update(url=re.sub(r"//[^/]+", f"//{agent.admin}", source["url"]), refresh_interval="1s")
+        (self._directory / "rapid-admin-token").write_text(f"{TOKEN}\n")
         file = self._directory / "prometheus.yml"
         file.write_text(yaml.safe_dump(configuration))
         options = [f"--config.file={file}", f"--storage.tsdb.path={self._directory / 'data'}"]

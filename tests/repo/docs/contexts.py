@@ -43,7 +43,7 @@ async def a_secret(bench: PageRunner) -> None:
 async def a_cluster_with_a_secret(bench: PageRunner) -> None:
     """RAPID_SECRET is set, and a member that uses it runs at 10.0.0.5:7400."""
     await a_secret(bench)
-    await _member(bench, bench.address("10.0.0.5:7400"), tls=rapid.TLS.from_environment())
+    await _member(bench, bench.address("10.0.0.5:7400"))
 
 
 async def a_running_member(bench: PageRunner) -> None:
