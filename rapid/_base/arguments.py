@@ -39,22 +39,6 @@ def require_bool(field: str, value: object) -> None:
         raise SettingsError(field, f"expected True or False, got {value!r}")
 
 
-def require_flag(field: str, value: object) -> None:
-    """Raise :class:`SettingsError` for text, such as "no", that would be misread as a truth value."""
-    if is_misread_as_flag(value):
-        require_bool(field, value)
-
-
-def is_misread_as_flag(value: object) -> bool:
-    """Return whether a value is bytes, or a string other than "1", "true", "yes" and "on".
-
-    Python would take "no" for true, and "" for false.
-    """
-    if isinstance(value, str):
-        return value.strip().lower() not in ("1", "true", "yes", "on")
-    return isinstance(value, bytes)
-
-
 def require_timeout(value: object) -> None:
     """Raise :class:`SettingsError` unless a timeout is a number or None. A negative one is allowed."""
     if value is not None and (not isinstance(value, int | float) or value != value):

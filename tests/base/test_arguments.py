@@ -115,13 +115,14 @@ def test_a_running_member_refuses_arguments_that_are_not_valid() -> None:
             refuses(call, rapid.SettingsError, message)
 
 
-@pytest.mark.parametrize("text", ["true", "1", "Yes"])
-async def test_text_that_means_yes_is_true_as_in_the_first_releases(text: Any) -> None:
-    async with rapid.Cluster("127.0.0.1:0", rejoin=text, merge=text) as cluster:
-        assert cluster.status.is_ready
-    # the flags have passed when the files are read
-    with pytest.raises(rapid.TLSError, match="ca: "):
-        rapid.TLS(ca="a", certificate="b", key="c", mutual=text, verify_address=text)
+@pytest.mark.parametrize("value", ["true", "no", 1])
+def test_a_flag_is_true_or_false(value: Any) -> None:
+    for name in ("rejoin", "merge"):
+        with pytest.raises(rapid.SettingsError, match=f"{name}: expected True or False"):
+            rapid.Cluster("127.0.0.1:0", **{name: value})
+    for name in ("mutual", "verify_address"):
+        with pytest.raises(rapid.TLSError, match=f"{name}: expected True or False"):
+            rapid.TLS(ca="a", certificate="b", key="c", **{name: value})
 
 
 @pytest.mark.parametrize("text", ["false", ""])

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Generic
 
-from rapid._base.arguments import require_bool, require_callable, require_flag, require_number, require_whole
+from rapid._base.arguments import require_bool, require_callable, require_number, require_whole
 from rapid._member.process.environment import environment
 from rapid._member.runtime.services.lease_rules import at_least
 from rapid.durations import Duration, to_seconds
@@ -67,7 +67,7 @@ class Job(Generic[Key]):
         require_bool("cancel_tasks", self.cancel_tasks)
         _require_seconds("hung_after", self.hung_after, 86400, "a day")
         _require_seconds("grace", self.grace, 86400, "a day")
-        require_flag("stop_on_quorum_lost", self.stop_on_quorum_lost)
+        require_bool("stop_on_quorum_lost", self.stop_on_quorum_lost)
         require_bool("exclusive", self.exclusive)
         if self.exclusive and not self.stop_on_quorum_lost:
             raise SettingsError("stop_on_quorum_lost", "a lease needs a quorum; also pass exclusive=False")

@@ -140,7 +140,7 @@ class Stage:
                 object.__setattr__(item.view, "_offers", SameOffers(item.view, self.lease))
             self.feed.publish(item)
             if isinstance(item, ViewChange | ViewGap):
-                installed = Mock(cluster_id=item.view.cluster_id, version=item.view.version, level=4)
+                installed = Mock(cluster_id=item.view.cluster_id, version=item.view.version)
                 installed.summarise_metadata.return_value = ()
                 self.lease.on_installed(Installed(installed, None, 0))
                 if self.others_follow and self.driver.uses_lease:

@@ -19,10 +19,10 @@ from .service import SETTINGS, forever, in_virtual_time
 MEMBERS = tuple(Member(Endpoint("host", port), NodeId(port.to_bytes(16, "big"))) for port in range(1, 10))
 
 
-def stage_with(offers, members=MEMBERS, follows_offers=True):
+def stage_with(offers, members=MEMBERS):
     stage = Stage()
     offered = {member.endpoint: (offer,) for member, offer in offers.items()}
-    view = View(CLUSTER, 1, "", members, offers=offered, follows_offers=follows_offers)
+    view = View(CLUSTER, 1, "", members, offers=offered, follows_offers=True)
     stage.tell(rapid.ViewChange(view, (), ()))
     return stage
 
@@ -54,13 +54,6 @@ def test_of_two_lists_with_an_even_assignment_only_the_larger_group_works():
     stage = stage_with({MEMBERS[0]: old, MEMBERS[1]: new, MEMBERS[2]: new})
     assert {rapid.shards(stage, 12, even=True).owner(shard) for shard in range(12)} == {None}
     assert {rapid.shards(stage, 16, even=True).owner(shard) for shard in range(16)} == set(MEMBERS[1:3])
-
-
-def test_beside_an_older_release_the_ring_of_all_members_that_are_not_idle_decides():
-    idle = replace(MEMBERS[0], metadata={"rapid.exclusive": "no"})
-    stage = stage_with({MEMBERS[1]: offer_of(64, even=True)}, (idle, *MEMBERS[1:]), follows_offers=False)
-    block, ring = rapid.shards(stage, 64, even=True), rapid.HashRing(MEMBERS[1:])
-    assert all(block.owner(shard) == ring.owner(shard) for shard in range(64))
 
 
 def test_a_member_that_hands_off_gets_no_items():

@@ -168,11 +168,8 @@ async def test_failures_of_many_shards_are_all_counted_and_logged_in_part(stage)
             stage.renew(1, 90.0)
             await until(lambda: len(stage.counts) == 100)
             assert stage.lease.blocks[0].status().failing == 100
-    assert [log["event"] for log in logs[:-1]] == [
-        "a shard failed and is run again",
-        "a singleton failed and is run again",  # its name in 0.1.0
-    ] * 10
-    assert [bool(log.get("exc_info")) for log in logs[:-1]] == [True, False] * 10
+    assert [log["event"] for log in logs[:-1]] == ["a shard failed and is run again"] * 10
+    assert [bool(log.get("exc_info")) for log in logs[:-1]] == [True] * 10
     assert logs[-1]["records"] == 90
 
 
@@ -191,7 +188,7 @@ async def test_a_failure_at_the_end_of_a_term_has_one_traceback(network, kind, c
     async with rapid.shards(member, 1, run) if kind == "shard" else rapid.singleton(member, run):
         await running.wait()
     records = [one for one in caplog.records if "at the end of its term" in one.getMessage()]
-    assert [bool(one.exc_info) for one in records] == ([True, False] if kind == "shard" else [True])
+    assert [bool(one.exc_info) for one in records] == [True]
 
 
 def waits_for_a_lease(logs):

@@ -245,7 +245,6 @@ def test_a_shard_follows_its_name_to_a_new_address_in_one_view():
     choose.fix_identity(view)
     assert choose(view, [0]) == {0: Endpoint("host", 1)}
     assert choose(replace(view, members=(member(2, name="a"),)), [0]) == {0: Endpoint("host", 2)}
-    assert choose(replace(view, follows_offers=False), [0]) == {0: None}  # beside 0.1.0
 
 
 @virtual

@@ -90,13 +90,9 @@ class Member:
         return Future()
 
 
-@pytest.mark.parametrize(
-    ("level", "count", "cause"), [(3, 1, "upgrade all members"), (4, 3500, "the limit is")]
-)
-def test_offers_that_do_not_fit_are_refused_with_the_cause(level, count, cause):
+def test_offers_that_do_not_fit_are_refused_with_the_cause():
     announcer = Announcer(Member(), lambda: False, idle=False)
-    announcer.on_installed(level)
-    announcer._offers = {n: Offer("singleton", f"{n:064}", 2.0, f"{n**9:x}") for n in range(1, count)}
+    announcer._offers = {n: Offer("singleton", f"{n:064}", 2.0, f"{n**9:x}") for n in range(1, 3500)}
     announcer.offer(0, Offer("singleton", "n" * METADATA_LIMIT, 2.0))
-    with pytest.raises(rapid.MetadataError, match=cause):
+    with pytest.raises(rapid.MetadataError, match="the limit is"):
         announcer.with_marks({})

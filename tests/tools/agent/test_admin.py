@@ -100,8 +100,8 @@ async def test_the_changes_and_the_counters(stub: Stub) -> None:
     async with stub.serving() as where:
         changes = (await get(where, "/views"))[1]["changes"]
         assert [(change["version"], change["size"]) for change in changes] == [(1, 4), (2, 3)]
-        assert await get(where, "/counters") == (200, {"frames_sent": 3, "frames sent": 3})
-        assert await get(where, "/metrics") == (200, {"frames_sent": 3, "frames sent": 3})
+        assert await get(where, "/counters") == (200, {"frames_sent": 3})
+        assert await get(where, "/metrics") == (200, {"frames_sent": 3})
 
 
 async def test_metrics_in_a_format_of_their_own(stub: Stub) -> None:

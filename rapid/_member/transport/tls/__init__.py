@@ -12,7 +12,6 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from math import inf
 from typing import Any, Literal, overload
 
-from rapid._base.arguments import is_misread_as_flag
 from rapid._base.log import log
 from rapid._member.parsing import trim
 from rapid._member.transport.tls import secret as shared
@@ -105,7 +104,7 @@ class TLS:
             if not isinstance(value, str | os.PathLike) or not os.fspath(value):
                 raise TLSError(field, f"{value!r} is not the path of a file")
         for field in ("mutual", "verify_address"):
-            if is_misread_as_flag(value := getattr(self, field)):
+            if not isinstance(value := getattr(self, field), bool):
                 raise TLSError(field, f"expected True or False, got {value!r}")
         if self.verify_address and not self.mutual:
             raise TLSError("verify_address", "needs mutual=True: without it peers show no certificate")
