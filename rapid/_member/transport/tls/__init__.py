@@ -13,6 +13,7 @@ from math import inf
 from typing import Any, Literal, overload
 
 from rapid._base.log import log
+from rapid._base.values import named_in
 from rapid._member.parsing import trim
 from rapid._member.transport.tls import secret as shared
 from rapid.errors import WITHOUT_SSL, TLSError
@@ -24,6 +25,7 @@ Name = str | IPv4Address | IPv6Address
 """A subject alternative name. An address that is written as a DNS name does not count as one."""
 
 
+@named_in("rapid")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TLS:
     """Encryption and authentication between members: ``Cluster(..., tls=TLS.from_secret(secret))``.
