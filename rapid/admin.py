@@ -12,9 +12,10 @@ from weakref import WeakKeyDictionary
 from rapid import blocking
 from rapid._base.concurrency.futures import create_future
 from rapid._base.concurrency.threads import Thread, run_loop, start_thread
+from rapid._member.parsing import is_loopback
 from rapid._member.runtime.feed import Feed
 from rapid._member.seeding.seeds import is_wildcard
-from rapid._tools.agent.address import ADMIN, admin_endpoint, is_loopback
+from rapid._tools.agent.address import ADMIN, admin_endpoint
 from rapid._tools.agent.control import MemberControl
 from rapid._tools.agent.recorder import Recorder
 from rapid.cluster import Cluster

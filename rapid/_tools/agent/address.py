@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from ipaddress import ip_address
 from typing import NamedTuple
 from urllib.parse import quote
 
@@ -60,13 +59,3 @@ def admin_url(text: str) -> AdminUrl:
     has_port = re.search(r"(^|:)\d+$", host)
     at = admin_endpoint(host if has_port else f"{host}:{443 if is_secure else 80}")
     return AdminUrl(at, quote(url[3].rstrip("/"), safe="/%:@"), is_secure)
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether a host is a loopback address or ``localhost``. Other names are not resolved."""
-    if host.lower() == "localhost":
-        return True
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return False

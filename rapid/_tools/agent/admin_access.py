@@ -8,7 +8,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from rapid._tools.agent.address import is_loopback
+from rapid._member.parsing import is_loopback
 from rapid.errors import EndpointError
 from rapid.integrations.admin_token import find_refusal
 from rapid.overlay.member import Endpoint

@@ -173,7 +173,7 @@ def _create_admin(configuration: AgentConfig, counts: Counter[str]) -> Serving:
         raise SettingsError(
             "admin", f"needs the package {missing.name!r}; pip install 'rapid-membership[agent]'"
         ) from None
-    from rapid._tools.agent.address import is_loopback
+    from rapid._member.parsing import is_loopback
     from rapid._tools.agent.metrics import exposition_of
     from rapid.integrations.admin_token import choose_token
 

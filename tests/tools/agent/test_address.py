@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from rapid import Endpoint, EndpointError
-from rapid._tools.agent.address import admin_endpoint, is_loopback
+from rapid._member.parsing import is_loopback
+from rapid._tools.agent.address import admin_endpoint
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from rapid._tools.agent.address import is_loopback
+from rapid._member.parsing import is_loopback
 from rapid._tools.agent.diagnosis.facts import has_cause, name_some
 from rapid._tools.agent.inquiry import Report
 from rapid.protocol.reasons import Cause
