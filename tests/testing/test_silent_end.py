@@ -53,7 +53,7 @@ def test_task_groups_in_and_around_work_leave_no_ignored_exception(monkeypatch, 
             await body()
 
     async def program(address):
-        async with rapid.Cluster(address) as cluster:
+        async with rapid.Cluster(address, bootstrap_expect=1) as cluster:
             await serve(cluster)
 
     async def main(network):
