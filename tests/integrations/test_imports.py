@@ -31,7 +31,6 @@ NEEDS = {
     "health": set[str](),
     "metrics": set[str](),
     "services": set[str](),
-    "standing": set[str](),
     "startup": set[str](),
     "tally": set[str](),
 }
