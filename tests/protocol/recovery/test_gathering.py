@@ -220,9 +220,9 @@ def test_a_member_never_settles_in_a_cluster_that_waits_for_seeds():
 
 
 @pytest.mark.parametrize("expected", [1, 2])
-def test_the_search_finds_a_seed_under_its_other_address_if_there_are_elections(expected):
+def test_the_search_finds_a_seed_under_its_other_address(expected):
     me = Gatherer((0, 1), expected)
     me.context.install(mine := view(0, 7))
     Search(me.context).on_lookup((), 0.0)
     me.answer({1: 7})
-    assert me.gathering.find_missing(mine) == [at(1)] * (expected == 1)
+    assert me.gathering.find_missing(mine) == []

@@ -194,7 +194,7 @@ async def test_not_a_member_without_the_first_seed(network, tmp_path, is_gone):
     service = Service(network, 3)
     first, *others = service.addresses
     for address in others:
-        keep_joining(network, address, seeds=service.addresses)
+        keep_joining(network, address, seeds=service.addresses, bootstrap_expect=1)
     finding = await find(network, "not_a_member", *others)
     await (restart_as_told(service, finding, tmp_path) if is_gone else service.add(first))
     await heals(network, finding, *others)

@@ -65,7 +65,7 @@ async def test_a_member_left_behind_in_an_ended_cluster_does_not_interrupt_the_n
         await asyncio.Event().wait()
 
     async def program(address):
-        async with rapid.Cluster(address, seeds=[seed]) as one, rapid.singleton(one, job):
+        async with rapid.Cluster(address, seeds=[seed], bootstrap_expect=1) as one, rapid.singleton(one, job):
             await asyncio.Event().wait()
 
     def has_joined(address):

@@ -300,8 +300,8 @@ async def test_a_process_that_is_not_listed_says_so(network):
 @pytest.mark.parametrize(
     ("options", "wait", "complaint"),
     [
-        ({"state": "file"}, None, "omit state"),
-        ({"cluster_id": 32 * "a"}, None, "omit cluster_id"),
+        ({"state": "file"}, 14, "omit state"),
+        ({"cluster_id": 32 * "a"}, 14, "omit cluster_id"),
         ({}, 7, "at least 8 s"),
         ({}, inf, "finite"),
         ({}, "soon", "wait"),
@@ -322,6 +322,8 @@ def test_only_a_plain_provider_can_be_a_witness(provider):
 
 def test_an_agent_takes_a_witness_only_with_a_provider():
     with pytest.raises(rapid.SettingsError, match="omit state"):
-        AgentConfig(listen="127.0.0.1:7400", seed_dns="shop:7400", witness=True, state="file").cluster()
+        AgentConfig(
+            listen="127.0.0.1:7400", seed_dns="shop:7400", witness=True, witness_wait=14, state="file"
+        ).cluster()
     with pytest.raises(rapid.SettingsError, match="all replicas"):
         AgentConfig(listen="127.0.0.1:7400", seeds=("10.0.0.1:7400",), witness=True).cluster()

@@ -27,7 +27,7 @@ ANY = "127.0.0.1:0"
 
 
 def create_member(**options):
-    return blocking.Cluster(ANY, seeds=discovery.directory("members"), **options)
+    return blocking.Cluster(ANY, seeds=discovery.directory(os.path.abspath("members")), **options)
 
 
 def count_files():
@@ -72,7 +72,9 @@ def discover():
     with blocking.Cluster(ANY) as first:
         name, counts = f"localhost:{first.endpoint.port}", []
         for seeds in [own, [name], discovery.command(["echo", name])] * 4:
-            with blocking.Cluster(ANY, seeds=seeds, state=f"{len(counts)}.state") as second:
+            with blocking.Cluster(
+                ANY, seeds=seeds, bootstrap_expect=1, state=f"{len(counts)}.state"
+            ) as second:
                 assert second.view.size == 2
                 second.leave()
             counts.append(count_files())
