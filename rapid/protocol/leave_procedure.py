@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
+from rapid.detection import slow_start
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, NodeId
@@ -21,9 +22,8 @@ LONGEST_STAY = 4
 """How many ``leave_timeout`` a needed voter stays at most. That is enough to detect and remove a failure."""
 CHECK_TIME = 1.5
 """How many ``probe_timeout`` before its timeout a leaving voter begins to probe the others."""
-MANY_LEAVERS = 8
 LINGER = 0.2, 0.6
-"""The fractions of a lease between which more than ``MANY_LEAVERS`` end. On shared hosts, their exits would
+"""The fractions of a lease between which more than ``BULK_LEAVE`` end. On shared hosts, their exits would
 take the CPU time just when the owners that stay need their first lease on the new view."""
 
 
@@ -42,11 +42,11 @@ def announce(
     outbox: Outbox,
     attempt: int = 0,
     *,
-    is_reported: bool = False,
+    takes_own_requests: bool = False,
 ) -> None:
     """Send a leave request to the members that report this process's departure."""
     leaving = Leaving(me, node_id, configuration.cluster_id, configuration.version)
-    for endpoint in asked(configuration, me, attempt, is_reported=is_reported):
+    for endpoint in asked(configuration, me, attempt, takes_own_requests=takes_own_requests):
         if endpoint != me:
             outbox.send(endpoint, leaving)
 
@@ -113,7 +113,7 @@ class LeaveProcedure:
             return
         since = now - self._check_time
         # the tree shows other members' own reports only to its root
-        leaving = () if epoch.takes_own_requests and epoch.collecting else epoch.detector.leaving
+        leaving = () if epoch.collecting else epoch.detector.leaving
         if not check.can_agree(view, now):
             self.due = now
         elif not (self._stays or check.is_spare(view, leaving, since)):
@@ -121,10 +121,15 @@ class LeaveProcedure:
             context.stats["leaves_delayed"] += 1
             context.outbox.notify(LeaveDelayed(tuple(check.list_silent(view, since)), self._limit - now))
 
-    def announce(self, view: Configuration, node_id: NodeId, *, is_reported: bool = False) -> None:
+    def announce(self, view: Configuration, node_id: NodeId, *, takes_own_requests: bool = False) -> None:
         """Send the leave request for this configuration, in which this member has ``node_id``."""
         announce(
-            self._context.me, node_id, view, self._context.outbox, self._attempts, is_reported=is_reported
+            self._context.me,
+            node_id,
+            view,
+            self._context.outbox,
+            self._attempts,
+            takes_own_requests=takes_own_requests,
         )
         self._attempts += 1
 
@@ -147,7 +152,7 @@ class LeaveProcedure:
         """Keep the end of many members, which ``successor`` lacks, from delaying the rest."""
         context = self._context
         self._connected = [one for one in dict.fromkeys(view.subjects(context.me)) if successor.votes(one)]
-        if view.size - successor.size > MANY_LEAVERS and any(map(has_offers, successor.members)):
+        if view.size - successor.size > slow_start.BULK_LEAVE and any(map(has_offers, successor.members)):
             self._lingers_until = now + context.rng.uniform(*LINGER) * context.lease.duration
 
     def await_observers(self, view: Configuration, cut: Cut) -> None:

@@ -8,13 +8,14 @@ from random import Random
 
 import pytest
 
+from rapid.detection.alert import Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint
 from rapid.protocol.epoch.audience import VOTERS_TOLD, asked
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.leave_procedure import LeaveProcedure, announce
-from rapid.protocol.messages import Leaving
+from rapid.protocol.messages import GossipBatch, Leaving
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
@@ -135,3 +136,33 @@ def test_the_voters_are_probed_twice_per_probe_timeout_before_the_leave_times_ou
     leaver.departure.wake(Epoch(leaver.context, HERE, 100.0), now := leaver.departure.probe_at)
     assert leaver.asked() == set(WITHOUT_ME.voters)
     assert leaver.departure.probe_at == now + LAN.probe_timeout / 2
+
+
+# -- among many voters
+
+MANY = Configuration.of(CLUSTER, 7, map(named, range(60)), LAN.k)
+
+
+def test_a_leaver_first_reminds_the_voters_that_it_is_connected_to() -> None:
+    leaver, successor = Leaver(), MANY.apply(Cut.of([Removal(ME.endpoint, ME.node_id, left=True)]))
+    leaver.departure.hand_over(successor, 101.0)
+    leaver.departure.spare_others(MANY, successor, 101.0)
+    leaver.departure.remind(leaver.departure.probe_at)
+    assert set() < leaver.asked() <= set(MANY.subjects(ME.endpoint))
+    for _ in range(3):
+        leaver.departure.remind(leaver.departure.probe_at)
+    assert leaver.asked() - set(MANY.subjects(ME.endpoint)), "they may have failed"
+
+
+@pytest.mark.parametrize("has_flooded", [False, True])
+def test_a_leaver_counts_as_spare_only_when_it_would_know_of_other_leavers(has_flooded: bool) -> None:
+    leaver = Leaver()
+    epoch = Epoch(leaver.context, MANY, 0.0)
+    epoch.request(ME, Status.LEAVING, 100.0, is_repeated=False)
+    epoch.wake(100.2)
+    if has_flooded:
+        epoch.receive(GossipBatch(named(1).endpoint, CLUSTER, 7), 100.3)
+    due = leaver.departure.due
+    leaver.departure.check.list_silent = lambda *_: []
+    leaver.departure.wake(epoch, due)
+    assert (leaver.departure.due == due) is has_flooded

@@ -276,14 +276,14 @@ def test_a_request_for_another_process_is_not_reported(message: Message, reason:
 # -- its own wishes
 
 
-@pytest.mark.parametrize("voters", [(0,), (1,), (0, 1)])
-def test_only_the_single_voter_reports_its_own_wishes(voters: tuple[int, ...]) -> None:
+@pytest.mark.parametrize("voters", [(0,), (1,), (0, 1), (0, 1, 2)])
+def test_a_voter_reports_its_own_wishes_unless_all_vote_in_a_full_mesh(voters: tuple[int, ...]) -> None:
     insider = Insider(view_of(3, voters))
     me = insider.node.member
     insider.node.update(1.0, metadata=ZONE)
     insider.node.leave(1.0)
     own = [(replace(me, metadata=ZONE), Status.UPDATED, ALL_RINGS), (me, Status.LEAVING, ALL_RINGS)]
-    assert insider.reports() == (own if voters == (0,) else [])
+    assert insider.reports() == (own if voters in [(0,), (0, 1)] else [])
 
 
 def test_updates_are_asked_for_one_after_the_other_until_a_view_has_the_last() -> None:
@@ -323,12 +323,13 @@ def test_a_member_asks_for_its_removal_only_when_its_lease_or_its_work_has_ended
     insider.node.leave(0.5)
     insider.node.release(HERE, 7, 0.5)
     insider.run(now := until - 0.01)
-    assert not insider.sent(Leaving)
+    assert not insider.sent(GossipBatch)
     if ends_work:
         insider.node.use_lease(False, now)
     else:
         insider.run(now := until)
-    assert insider.sent(Leaving) == [(at(1), Leaving(at(0), insider.node.node_id, HERE, 7))]
+    [(voter, batch)] = insider.sent(GossipBatch)
+    assert (voter, [alert.status for alert in batch.alerts]) == (at(1), [Status.LEAVING])
     assert insider.state.announce_leave_at == now + LAN.join_attempt_timeout
     assert len(insider.sent(LeaseRequest)) == 1
 

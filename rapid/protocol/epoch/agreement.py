@@ -30,7 +30,6 @@ from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
-from rapid.protocol.epoch.audience import reports_own_requests
 from rapid.protocol.epoch.gossip import Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
 
@@ -128,8 +127,7 @@ class Agreement:
         """
         self.proposal = cut
         # among many voters, a needless classic round would flood the cluster at each scale-down
-        leavers_vote = reports_own_requests(self._configuration, self._settings.full_mesh_limit)
-        gone = (removal.endpoint for removal in cut.removed if not (removal.left and leavers_vote))
+        gone = (removal.endpoint for removal in cut.removed if self._are_few or not removal.left)
         self._removed_voters = self._configuration.count_voters(gone)
         self._store_proposal(cut, None, now)
         if self._are_few or self._configuration.voters_failed(cut.removed) <= tolerance(self.instance.n):

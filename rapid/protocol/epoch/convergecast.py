@@ -25,7 +25,7 @@ from collections.abc import Callable, Collection, Iterator
 from math import inf
 
 from rapid.consensus.statements import FAST, Vote
-from rapid.detection.alert import Alert, AlertReason
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.delays import MAX_PATIENCE
 from rapid.overlay.agreed_values import Value
@@ -33,7 +33,6 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
-from rapid.protocol.epoch.audience import reports_own_requests
 from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, GossipEntry
 from rapid.protocol.epoch.inquiry import Inquiry
 from rapid.protocol.epoch.requests import list_judged
@@ -78,7 +77,6 @@ class Convergecast:
         self._detector = detector
         self._gossip = gossip
         self._flooded = flooded
-        self._has_own_requests = reports_own_requests(configuration, context.settings.full_mesh_limit)
         gossip.divert = self._take
         self._inquiry = Inquiry(context, configuration, detector)
         self._entries: list[Alert | Vote] = []
@@ -150,7 +148,7 @@ class Convergecast:
         """
         size = self._configuration.size
         # a leaver passes the decision on before it ends
-        gone = sum(not (removal.left and self._has_own_requests) for removal in cut.removed)
+        gone = sum(not removal.left for removal in cut.removed)
         is_enough = size * (gone / size) ** PROPOSAL_FANOUT < UNTOLD
         is_intact = self.is_active and len(self.informed) == PROPOSAL_FANOUT
         watchers = () if self.follows or self._stall == self._timeout else self._list_watchers(self._root)
@@ -253,7 +251,10 @@ class Convergecast:
                 wait = self._context.settings.batch_max_delay * self._delays.patience(now)
                 self._repair_at = min(self._repair_at, now + wait)
         # reports of silence can come and go, and their verdict needs the flood
-        if (isinstance(entry, Vote) or entry.reason is AlertReason.REFUSED) and not self.follows:
+        is_final = (
+            isinstance(entry, Vote) or entry.status is Status.UPDATED or entry.reason is AlertReason.REFUSED
+        )
+        if is_final and not self.follows:
             self._advanced = now
         if self._is_needed(entry):
             self._entries.append(entry)
@@ -370,7 +371,7 @@ class Convergecast:
         Other alerts stay behind, because they could keep the receivers from voting for it.
         """
         alerts = [alert for alert in self._gossip.alerts if not self._is_needed(alert)]
-        if self._has_own_requests and not list_judged(cut):
+        if not list_judged(cut):
             alerts = []
         targets = [subject for subject in healthy[:PROPOSAL_FANOUT] if subject != source]
         self._gossip.send_collected([*alerts, cut], targets)

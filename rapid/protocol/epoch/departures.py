@@ -14,9 +14,7 @@ from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
 
 FEW_STAYING = 20
-"""With more staying voters, eleven would have to be dead. Some of them would observe the leavers, whose
-reports then stay below the high watermark until the failures are known. That does not hold where leavers
-report themselves."""
+"""With more staying voters, a connection to each would be a high price for one leave."""
 
 
 class Departures:
@@ -29,14 +27,10 @@ class Departures:
     If no voter stays, the cut waits for the *heir* that it promotes. ``silent_heirs`` have missed a probe, so
     the next cut should choose another one.
 
-    With ``checks_many``, the wait applies however many voters stay. A connection to each would be a high
-    price for one leave. So if few depart, this voter's subjects serve as a sample.
+    If few voters depart and more than ``FEW_STAYING`` stay, this voter's subjects serve as a sample.
     """
 
-    def __init__(
-        self, configuration: Configuration, me: Endpoint, settings: Settings, *, checks_many: bool = False
-    ) -> None:
-        self._checks_many = checks_many
+    def __init__(self, configuration: Configuration, me: Endpoint, settings: Settings) -> None:
         self._sample: list[Endpoint] = []
         """The subjects whose answers would be enough."""
         self._configuration = configuration
@@ -123,8 +117,6 @@ class Departures:
         gone.update(member.endpoint for member in cut.updated if not member.votes)
         departing, self._sample = view.count_voters(gone), []
         if view.voter_count - departing > FEW_STAYING:
-            if not self._checks_many:
-                return []
             sample = [one for one in dict.fromkeys(view.voting_subjects(self._me)) if one not in gone]
             if departing <= tolerance(view.voter_count) and 2 * len(sample) > view.k:
                 self._sample = [one for one in sample if one not in (self._heard or ())]

@@ -154,7 +154,7 @@ def survives_among_many(seed):
     ("survives", "bug"),
     [
         (survives_lost_notices, (LeaveProcedure, "hand_over", lambda *_: None)),
-        (survives_among_many, (departures, "FEW_STAYING", 6)),
+        (survives_among_many, (departures.Departures, "permit", lambda *_: True)),
     ],
 )
 def test_the_quorum_survives_but_not_with_a_planted_bug(survives, bug, monkeypatch):

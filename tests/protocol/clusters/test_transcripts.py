@@ -114,6 +114,17 @@ def leave() -> Recording:
     return recording
 
 
+def wave_of_leaves() -> Recording:
+    """m4 to m7 leave together, in a cluster that is too large for a full mesh. Each reports itself on all
+    rings, and the reports travel up a tree to m7, the first voter. When they pause, it proposes all in one
+    cut, without their alerts. The others adopt that cut, and their votes take the same tree."""
+    recording = Recording(8, 0, 7, settings=Settings.lan(full_mesh_limit=4))
+    recording.world.leave(recording.members[4:])
+    recording.world.expect_agreement(within=10.0)
+    recording.world.run(1.0)
+    return recording
+
+
 SCENARIOS = (
     bootstrap_of_three,
     crash_in_a_cluster_of_five,
@@ -121,6 +132,7 @@ SCENARIOS = (
     one_way_link,
     fast_round_that_fails,
     leave,
+    wave_of_leaves,
 )
 
 

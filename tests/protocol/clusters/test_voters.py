@@ -206,13 +206,13 @@ def test_all_voters_can_leave_while_a_member_without_a_vote_joins() -> None:
 # -- leaving
 
 
-def test_a_member_without_a_vote_asks_only_voters_to_report_that_it_leaves() -> None:
+def test_a_member_without_a_vote_reports_its_own_leave() -> None:
     world = mixed_cluster(3, 20)
     asked = []
     world.watch(lambda sender, message: asked.append(sender) if isinstance(message, Leaving) else None)
     world.leave(at(10))
     expect_size(world, 22, 1.0)
-    assert asked == at(10) * 3
+    assert not asked
     assert outcome(process(world, 10)) == Left(agreed=True)
 
 

@@ -90,7 +90,7 @@ def fail_to_leave(workers=2):
     world.leave(leaves)
     world.run(20.0)
     assert not world.processes_of(leaves)[-1].ended_by.agreed
-    return world, stays, leaves, requests[0]
+    return world, stays, leaves, requests
 
 
 def test_a_leave_that_nobody_agreed_to_can_be_repeated() -> None:
@@ -107,7 +107,7 @@ def test_a_leave_that_nobody_agreed_to_can_be_repeated() -> None:
 
 def is_removed_by_an_old_request():
     """A removal as "left" waits for no lease, and the next process may hold one."""
-    world, stays, leaves, request = fail_to_leave(workers=0)  # observers would still report the leave
+    world, stays, leaves, (request, *_) = fail_to_leave(workers=0)  # else it would report itself
     world.restart(leaves)
     world.run(20.0)
     world.update(leaves, metadata={"in": "a later version"})

@@ -47,13 +47,12 @@ def test_a_departure_waits_for_a_majority_of_the_staying_voters(cut, voters, nee
 @pytest.mark.parametrize(
     ("voters", "cut"),
     [
-        (FEW_STAYING + 2, LEAVE),
         (3, Cut.of([replace(LEAVES, left=False)])),
         (3, Cut.of([Removal(named(WORKER).endpoint, named(WORKER).node_id, left=True)])),
         (3, Cut.of([LEAVES], [named(30)])),
         (3, Cut.of([LEAVES], updated=[named(WORKER)])),
     ],
-    ids=["many stay", "a failure", "a non-voter leaves", "a voter joins", "a member is promoted"],
+    ids=["a failure", "a non-voter leaves", "a voter joins", "a member is promoted"],
 )
 def test_what_does_not_wait(voters, cut):
     assert voter_of(voters).permit(cut, 1.0)

@@ -19,7 +19,7 @@ from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.epoch import epoch as module
 from rapid.protocol.epoch.epoch import Epoch
-from rapid.protocol.epoch.proposer import CROWDED_AFTER, VOTER_WAIT
+from rapid.protocol.epoch.proposer import CROWDED_AFTER
 from rapid.protocol.messages import GossipBatch, Probe
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
@@ -420,24 +420,6 @@ def test_an_unstable_member_is_not_expired_like_a_joiner() -> None:
     alone.run(2 * LAN.batch_max_delay)
     assert alone.epoch.agreement.proposal is None
     assert not alone.stats["joiners_expired"]
-
-
-@pytest.mark.parametrize(("voters", "waits"), [(5, False), (6, True), (20, False)])
-def test_a_voter_waits_for_what_members_ask_the_other_voters(voters: int, waits: bool) -> None:
-    """One report of a voter is enough for a departure or an update, and each voter would propose its own."""
-    for status in (Status.LEAVING, Status.UPDATED):
-        alone = Alone(20, voters=voters)
-        mine = alone.member(19)
-        subject = Member(mine.endpoint, mine.node_id, {"role": "cache"} if status is Status.UPDATED else {})
-        alone.epoch.alert(subject, status, ALL, 1.0)
-        began = alone.epoch.batch.due
-        alone.run(began)
-        proposed = alone.epoch.agreement.proposal is not None
-        if alone.view.asks_voters:
-            assert proposed is not waits
-        alone.run(began + VOTER_WAIT * LAN.gossip_interval)
-        if alone.view.asks_voters:
-            assert alone.epoch.agreement.proposal is not None
 
 
 # -- the quorum

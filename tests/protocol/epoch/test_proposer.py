@@ -28,6 +28,7 @@ WORKER = voter(7, votes=False)
 def test_only_the_departure_of_another_voter_voids_the_answers_so_far(subject, status, asks_again):
     process = observed()
     process.hears(Snapshot(at(1), cluster(process.node.member, *map(voter, range(1, 7)), WORKER)), 0.0)
+    process.node.epoch.requests.choose = lambda own, *_: own  # it need not wait for its turn
     first, second = Alert(None, voter(1), Status.LEAVING, ALL_RINGS), Alert(None, subject, status, ALL_RINGS)
 
     def proposes_after(*reports):
