@@ -373,8 +373,8 @@ class JoinAttempt:
             self._ask_first(reply.referral, now)
         elif reply.status in ADMITTING and reply.cluster_id:
             # a member with a state file may have been upgraded since it drew its node id
-            seed = reply.node_id and Member(reply.sender, reply.node_id)
-            if seed and is_outdated(seed) and not may_resume(seed):
+            seed = None if reply.node_id is None else Member(reply.sender, reply.node_id)
+            if seed is not None and is_outdated(seed) and not may_resume(seed):
                 return self._on_refusal(reply.sender, explain_outdated(seed), asked, now)
             if self._is_behind(reply) or self._try_postpone(asked, reply.cluster_id):
                 self._ask_next_now(now)

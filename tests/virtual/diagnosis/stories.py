@@ -158,7 +158,7 @@ STORIES = {
     a_partition_follows_a_pause: (["latest: the network failed"], "latest: .*did not run"),
     a_member_accepts_no_new_connection: (["no_answer.*limit of open files"], "host is down"),
     a_host_is_down: (["no_answer.*host is down"], "open files"),
-    a_member_is_on_probation: (["not_a_member.*a restart ends the wait"], "firewall"),
+    a_member_is_on_probation: (["not_a_member.*a restart ends the wait"], "name servers"),
     the_seed_provider_fails: (["not_a_member.*first check its name servers"], "firewall"),
     joiners_are_refused: (["JoinError.*the MTU", "JoinError.*the cluster's h=9"], "silent seed"),
     most_voters_restart: (["quorum lost.* none: the seeds found"], "repair the network"),
