@@ -47,7 +47,7 @@ EARLY_REQUESTS_LIMIT = 64
 
 
 class JoinHandler:
-    """Phases 1 and 2 of joining, at a member.
+    """Answers a joiner's two requests, ``JoinRequest`` and ``ObserveRequest`` (see ``protocol/join/``).
 
     A joiner is reported only after it has answered a probe at its address and, with ``checks``, after the
     application has found it healthy. A crowd of joiners goes to ``bulk``. Call :meth:`enter` with each epoch.
@@ -158,7 +158,7 @@ class JoinHandler:
         endpoint = joiner.endpoint
         member = after.member(endpoint)
         if member is not None and member.node_id == joiner.node_id:
-            ring_observers = before.subjects(endpoint) if before is not None else ()
+            ring_observers = before.observers_of_joiner(endpoint) if before is not None else ()
             first = next((ring_observer for ring_observer in ring_observers if ring_observer in after), None)
             if first == self._me:
                 self._outbox.answer(token, endpoint, self._snapshot(after))
@@ -262,7 +262,7 @@ class JoinHandler:
             self._run_steps(self._joiner_probes.wake(now), now)
             return
         joiner, view = self._joiner_probes.find(member), epoch.configuration
-        rings = ring_bits(view.subjects(member.endpoint), sender)
+        rings = ring_bits(view.observers_of_joiner(member.endpoint), sender)
         if rings and joiner is not None and joiner.reached and joiner.version == view.version:
             self._outbox.stats["joiner_reports_delegated"] += 1
             epoch.batch.add(Alert(sender, joiner.member, Status.UP, rings), now)
@@ -277,7 +277,7 @@ class JoinHandler:
             self._outbox.stats["dropped:joiner"] += 1
             return
         forwarded_request = replace(request, sender=self._me, relay=False)
-        for observer in dict.fromkeys(view.subjects(joiner.endpoint)):
+        for observer in dict.fromkeys(view.observers_of_joiner(joiner.endpoint)):
             if observer == self._me:
                 self.on_observe_request(forwarded_request, None, now)
             else:
@@ -352,7 +352,7 @@ class JoinHandler:
         if self._epoch is not None and joiner is not None and joiner.reason is AlertReason.EXHAUSTED:
             view = self._epoch.configuration
             request = ObserveRequest(self._me, member, view.cluster_id, joiner.version, delegates=True)
-            for observer in dict.fromkeys(view.subjects(member.endpoint)):
+            for observer in dict.fromkeys(view.observers_of_joiner(member.endpoint)):
                 if observer != self._me:
                     self._outbox.send(observer, request)
 
@@ -360,7 +360,7 @@ class JoinHandler:
         """Return the rings on which this member reports a joiner: all, for a voter that has kept its seat."""
         if view.has_seat(joiner):
             return (1 << view.k) - 1 if view.votes(self._me) else 0
-        return ring_bits(view.subjects(joiner.endpoint), self._me)
+        return ring_bits(view.observers_of_joiner(joiner.endpoint), self._me)
 
     def _report_unreachable(self, joiner: Joiner, reason: AlertReason) -> None:
         """Tell a joiner that it has failed this observer's probe, directly or through a relaying member."""

@@ -34,7 +34,7 @@ def safe_to_join(context: Context, epoch: Epoch, joiner: Endpoint, crowd: int, a
         JoinStatus.SAFE_TO_JOIN,
         view.cluster_id,
         view.version,
-        view.subjects(joiner),
+        view.observers_of_joiner(joiner),
         "its quorum is lost" if epoch.quorum_lost else "",
         context.node_id,
         attempt,
