@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextvars import copy_context
 
 from rapid._member.runtime.feed import Feed
-from rapid._member.runtime.services.lease import current
+from rapid._member.runtime.services.lease import copy_context_without_work
 from rapid.views.view import View
 
 Predicate = Callable[[View], bool]
@@ -41,10 +40,8 @@ class ViewWaits:
 class _SharedReader:
     def __init__(self, feed: Feed) -> None:
         self.waits: dict[asyncio.Future[View], tuple[View, Predicate]] = {}
-        context = copy_context()
-        context.run(current.set, None)  # it outlasts the lease of the first task that waits
         loop = asyncio.get_running_loop()
-        self.task = loop.create_task(self._read(feed), context=context)
+        self.task = loop.create_task(self._read(feed), context=copy_context_without_work())
 
     async def _read(self, feed: Feed) -> None:
         await asyncio.sleep(0)  # an eager task would begin before the first wait is registered

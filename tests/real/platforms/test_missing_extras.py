@@ -19,7 +19,7 @@ OVERLAY = "import io, sys; sys.stdin = io.TextIOWrapper(io.BytesIO(b'a:1\\nb:2\\
 ANALYSE = ("-c", OVERLAY + PROGRAM_ENDS.format(["overlay", "--analyse"]))
 STUDY = ("-m", "rapid", "simulate", "costs")
 SRV = ("-c", "import rapid; rapid.discovery.srv('_rapid._tcp.example.org')")
-CRON = ("-c", "import rapid; rapid.schedule(rapid.Cluster('127.0.0.1:0'), print, cron='* * * * *')")
+CRON = ("-c", "import rapid; rapid.schedule(rapid.Cluster('127.0.0.1:0'), print, name='a', cron='* * * * *')")
 OF_OTHERS = {"all"}
 """Extras that bring no package of their own."""
 CASES = [

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from rapid._base.values import named_in
 from rapid._member.process.clock import clock
@@ -147,6 +147,16 @@ class Lease:
 
 current: ContextVar[Lease | None] = ContextVar("rapid.lease", default=None)
 """The lease of the exclusive work that the current task belongs to, or None."""
+guards: ContextVar[tuple[Any, ...]] = ContextVar("rapid.guards", default=())
+"""The guards that end the current task with its work, the outermost first."""
+
+
+def copy_context_without_work() -> Context:
+    """Return the context variables for a shared task, which outlasts the work that happens to start it."""
+    context = copy_context()
+    context.run(current.set, None)
+    context.run(guards.set, ())
+    return context
 
 
 def find_lease(client: LeaseClient) -> Lease:

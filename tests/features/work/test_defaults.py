@@ -1,0 +1,160 @@
+"""With default arguments a singleton runs once, and the tasks of a shard or singleton end with it."""
+
+import asyncio
+import inspect
+from contextvars import Context
+
+import anyio
+import pytest
+
+import rapid
+from rapid._member.runtime.services import services_of
+from rapid.testing import virtual
+
+from .service import forever
+from .test_cancellation import as_shard, as_singleton, play
+
+CANCELLED = "a task is cancelled with the shard or singleton that started it"
+
+
+async def as_advisory_singleton(member, body):
+    await as_singleton(member, body, exclusive=False)
+
+
+async def run_and_end(network, kind, body):
+    """Run work for a moment, end it, and return the warnings about its tasks."""
+    work = asyncio.create_task(kind(await network.add(), body))
+    await asyncio.sleep(30)
+    work.cancel()
+    await asyncio.wait([work])
+    return [one.fields for one in network.events if "task" in one.event]
+
+
+@virtual(seeds=3)
+async def test_a_singleton_never_runs_twice_in_a_partition(network):
+    running, starts = [], []
+
+    async def app(cluster):
+        async def job(token):
+            starts.append(len(running))
+            running.append(cluster)
+            try:
+                await forever()
+            finally:
+                running.remove(cluster)
+
+        async with rapid.singleton(cluster, job):
+            await forever()
+
+    await network.start(3, app=app)
+    await asyncio.sleep(20)
+    [owner] = running
+    with network.isolate(owner):
+        await network.until(lambda: running and owner not in running)
+    assert set(starts) == {0}
+
+
+@pytest.mark.parametrize("exclusive", [False, True])
+@virtual(seeds=3)
+async def test_a_singleton_runs_on_a_member_that_has_entered_it(network, exclusive):
+    members = await network.start(5)
+    for member in members:
+        async with rapid.singleton(member, lambda token: forever(), exclusive=exclusive) as block:
+            await network.until(lambda: block.token)
+            assert block.owner() == member.me
+
+
+async def test_work_without_a_quorum_is_refused_with_a_lease(stage):
+    with pytest.raises(rapid.SettingsError, match="exclusive=False"):
+        rapid.singleton(stage, lambda token: forever(), stop_on_quorum_lost=False)
+
+
+@pytest.mark.parametrize("kind", [as_shard, as_singleton, as_advisory_singleton])
+@virtual
+async def test_tasks_end_with_their_work_and_each_line_is_named_once(network, kind):
+    tasks, lines, shared = [], [], []
+
+    async def body():
+        for _ in range(3):
+            tasks.append(asyncio.create_task(forever()))
+        lines.append(inspect.currentframe().f_lineno - 1)
+        shared.append(asyncio.create_task(forever(), context=Context()))
+        await forever()
+
+    [warning] = await run_and_end(network, kind, body)
+    assert [task.cancelled() for task in tasks] == [True] * 3
+    assert warning["created_at"] == f"{__file__}:{lines[0]}"
+    assert "context=contextvars.Context()" in warning["remedy"]
+    assert shared[0].cancel()
+
+
+@virtual
+async def test_the_warning_names_the_applications_line_behind_a_librarys(network):
+    library = {"asyncio": asyncio}
+    source = "async def connect(reader): return asyncio.create_task(reader)"
+    exec(compile(source, "/site-packages/client.py", "exec"), library)
+
+    async def body():
+        await library["connect"](forever())
+        await forever()
+
+    [warning] = await run_and_end(network, as_shard, body)
+    assert warning["created_at"].startswith(f"/site-packages/client.py:1, called from {__file__}:")
+
+
+async def in_nested_groups(depth=3):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(in_nested_groups(depth - 1) if depth else forever())
+
+
+async def in_an_anyio_group():
+    async with anyio.create_task_group() as group:
+        group.start_soon(forever)
+
+
+async def in_gather():
+    await asyncio.gather(forever(), forever())
+
+
+@pytest.mark.parametrize("fault", ["suspend", "partition"])
+@pytest.mark.parametrize("structure", [in_nested_groups, in_an_anyio_group, in_gather])
+def test_tasks_that_the_work_ends_itself_cause_no_warning(structure, fault):
+    assert CANCELLED not in play(as_shard, lambda work: structure(), fault)[2]
+
+
+@virtual
+async def test_the_librarys_own_features_leave_no_task_in_a_shard(network):
+    member, other = await network.start(2)
+
+    async def run(shard, token):
+        async with (
+            rapid.locks(member) as locks,
+            rapid.messages(member, "news") as news,
+            rapid.singleton(member, lambda token: forever()),
+            locks.hold("x"),
+        ):
+            await member.update(metadata={"busy": "yes"})
+            news.publish(b"hello")
+            await forever()
+
+    async with rapid.messages(other, "news", lambda *_: None), rapid.shards(member, 1, run):
+        await asyncio.sleep(30)
+    assert [one.fields for one in network.events if "task" in one.event] == []
+
+
+@virtual
+async def test_a_wait_that_a_shard_began_goes_on_for_other_tasks(network):
+    member, *others = await network.start(3)
+    services, began = services_of(member), asyncio.Event()
+
+    async def run(shard, token):
+        network.suspend(*others)
+        began.set()
+        await services.compare_and_set("of the shard", None, b"a")
+
+    async with rapid.shards(member, 1, run):
+        await began.wait()
+        await asyncio.sleep(0.1)
+        write = asyncio.create_task(services.compare_and_set("of the process", None, b"b"))
+    network.resume(*others)
+    assert await write
