@@ -367,7 +367,7 @@ def test_a_member_fetches_the_version_of_a_keeper_when_the_decision_is_overdue(w
     insider = Insider(view_of(3))
     if waits:
         insider.node._context.lease.use(True, 0.0)
-        insider.node._context.lease.number(1.0)
+        insider.node._context.lease.ask(1.0)
     insider.hears(LeaseRequest(at(2), HERE, 8, 5, LAN.lease))
     for _ in range(queries):
         insider.hears(LeaseQuery(at(1), HERE, 8, 5, LAN.lease))

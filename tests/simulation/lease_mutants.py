@@ -34,10 +34,10 @@ def lease_counts_from_the_answer(plant: pytest.MonkeyPatch) -> None:
     """Duration: a lease begins when its answer comes."""
     real = OwnLease.on_answered
 
-    def answered(lease: OwnLease, message: Lease, now: float, **options: bool) -> bool:
-        if message.number in lease._sent:
-            lease._sent[message.number] = now
-        return real(lease, message, now, **options)
+    def answered(lease: OwnLease, message: Lease, now: float) -> bool:
+        if message.number in lease.sent:
+            lease.sent[message.number] = now
+        return real(lease, message, now)
 
     plant.setattr(OwnLease, "on_answered", answered)
 

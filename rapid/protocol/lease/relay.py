@@ -29,16 +29,15 @@ class Relay:
         """When this member asked for ``_newest``."""
         self._waiting: dict[Endpoint, tuple[int, Hashable | None, float]] = {}
         """The number, connection and arrival of each request that waits for the next lease."""
-        self.fetched = -1, -inf
-        """The number and the time of the last request that this member made only for others."""
+        self._fetch_number, self._fetched_at = 0, -inf
+        """The last request that this member made only for others."""
 
     def request(self, request: LeaseRequest, token: Hashable | None, now: float) -> bool:
         """Answer a request, or keep it until the next lease. Return whether it was answered."""
-        own, newest = self._context.lease, self._newest
+        newest, duration = self._newest, self._context.lease.duration
         self._waiting[request.sender] = request.number, token, now
         # a lease that is due for renewal is no newer than the neighbour's own
-        is_due = newest is None or newest.age + now - self._sent > (RENEW_AFTER - DRIFT) * own.duration
-        if is_due or own.is_waiting:
+        if newest is None or newest.age + now - self._sent > (RENEW_AFTER - DRIFT) * duration:
             return False
         self._answer()
         return True
@@ -46,10 +45,15 @@ class Relay:
     def fetch(self, request: LeaseRequest, now: float) -> LeaseRequest | None:
         """Return a request on behalf of those that wait, unless one is under way."""
         context = self._context
-        if now < self.fetched[1] + FRESH * request.duration:
+        if now < self._fetched_at + FRESH * context.lease.duration:
             return None
-        self.fetched = 1 + context.rng.getrandbits(NUMBER_BITS), now
-        return replace(request, sender=context.me, number=self.fetched[0], relay=False)
+        self._fetch_number, self._fetched_at = 1 + context.rng.getrandbits(NUMBER_BITS), now
+        return replace(request, sender=context.me, number=self._fetch_number, relay=False)
+
+    def on_fetched(self, lease: Lease) -> None:
+        """Pass a lease on if it answers the last :meth:`fetch`."""
+        if lease.number == self._fetch_number:
+            self.on_lease(lease, self._fetched_at)
 
     def on_lease(self, lease: Lease, sent: float) -> None:
         """Record the answer to a request that this member made at ``sent``, and pass it on."""

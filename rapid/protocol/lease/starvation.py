@@ -13,7 +13,8 @@ from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
-from rapid.protocol.lease.own_lease import NUMBER_BITS, has_sentinels
+from rapid.protocol.lease.own_lease import NUMBER_BITS
+from rapid.protocol.lease.renewal import KEEPERS, list_keepers
 from rapid.protocol.messages import Lease, LeaseRequest, ProbeAck
 
 EVIDENCE_LASTS = 3
@@ -30,7 +31,7 @@ class Starvation:
         """The first and the last time at which each subject had no lease, while this member could get one."""
         self._number: int | None = None
         """The number of the unanswered trial request."""
-        self._tried_at = self._granted_at = self._turned_at = -inf
+        self._tried_at = self._granted_at = -inf
         self._unanswered = 0
 
     def is_starved(self, ack: ProbeAck, now: float) -> bool:
@@ -54,12 +55,9 @@ class Starvation:
         context = self._context
         if context.lease.used or now < self._tried_at + context.settings.probe_interval / 2:
             return []
-        # in an overload all observers get no answer, and each voter that they try would query all others
-        pause = context.settings.quorum_timeout if has_sentinels(view) else 0.0
-        if self._number is None or now >= self._turned_at + pause:
-            self._unanswered, self._turned_at = self._unanswered + (self._number is not None), now
+        self._unanswered += self._number is not None
         self._number, self._tried_at = 1 + context.rng.getrandbits(NUMBER_BITS), now
-        keepers = [one for one in dict.fromkeys((view.first_voter, *view.voters)) if one != subject]
+        keepers = [one for one in list_keepers(view)[:KEEPERS] if one != subject]
         request = LeaseRequest(context.me, view.cluster_id, view.version, self._number, context.lease.label)
         return [(keepers[self._unanswered % len(keepers)], request)] if keepers else []
 

@@ -37,6 +37,10 @@ class Recording:
             self.world.expect_agreement(within=30.0)
             self.world.run(5.0)
         self.readers = readers
+        self.restart()
+
+    def restart(self) -> None:
+        """Forget what has happened so far."""
         self._began = self.world.now
         self._earlier = len(self.world.trace.lines())
 
@@ -125,6 +129,22 @@ def wave_of_leaves() -> Recording:
     return recording
 
 
+def change_of_keeper() -> Recording:
+    """Three members renew their leases through the first voter, which then loses power. When its answer is a
+    tenth of a lease late, the two others ask the second voter. That one queries the voters and answers, and
+    is asked at once for the next renewal. No lease has ended, and no view has changed yet."""
+    recording = Recording(3, 0, 1, 2)
+    world = recording.world
+    for process in world.live:
+        world.call(process, lambda node, now: node.use_lease(True, now))
+    world.run(8.0)
+    recording.restart()
+    world.run(1.0)
+    world.crash(world.newest.first_voter, silent=True)
+    world.run(2.5)
+    return recording
+
+
 SCENARIOS = (
     bootstrap_of_three,
     crash_in_a_cluster_of_five,
@@ -133,6 +153,7 @@ SCENARIOS = (
     fast_round_that_fails,
     leave,
     wave_of_leaves,
+    change_of_keeper,
 )
 
 

@@ -26,10 +26,10 @@ COSTS = "received", "sent", "connected", "accepted", "failed", "view", "view_mem
 class Service:
     """A cluster whose idle traffic takes ``load`` of two cores. The first ``owners`` members use leases."""
 
-    def __init__(self, size, *, voters=None, owners=None, load=1 / 3, seed=1, level=None):
+    def __init__(self, size, *, voters=None, owners=None, load=1 / 3, seed=1):
         self.world = world = World(seed, processors=Processors(cores=2), trace_limit=0)
         voters = size if voters is None else voters
-        self.members = [world.add(f"m{n}:7400", votes=n < voters, level=level) for n in range(size)]
+        self.members = [world.add(f"m{n}:7400", votes=n < voters) for n in range(size)]
         self.owners = self.members[::-1][:owners]
         self.sent, self.keepers, self._until, self._lapsed_at = 0, set(), {}, -1.0
         world.start()
@@ -37,9 +37,9 @@ class Service:
         world.subscribe(self._follow)
         world.watch(self._count)
         for owner in self.owners:
-            world.update(owner, metadata={"rapid.work": '[["shards","",2.0]]'})
+            world.update(owner, metadata={"rapid.work": f'[["shards","",{world.settings.lease}]]'})
             world.call(world.processes_of(owner)[-1], lambda node, now: node.use_lease(True, now))
-        world.run(10.0)
+        world.run(12.0)
         self._scale = 1.0
         self.multiply_costs(0.01)
         cpu = world.cpu
@@ -126,13 +126,13 @@ class Service:
 SPIKES = Service.load, Service.delay, Service.freeze, Service.slow_keeper, Service.wave
 
 
-def run_world(seed, level=None):
+def run_world(seed):
     """Return what happened, the seconds until the cluster was calm or None, and the number of keepers."""
     rng = Random(seed)
     size = rng.choice((12, 20, 30, 40, 60, 60))
     voters, owners = rng.choice((size, size, size, 5)), rng.choice((size, size, size // 2, 2))
     spike, seconds = SPIKES[seed % len(SPIKES)], rng.uniform(1.0, 10.0)
-    service = Service(size, voters=voters, owners=owners, seed=seed, level=level)
+    service = Service(size, voters=voters, owners=owners, seed=seed)
     spike(service, rng, seconds)
     story = f"{spike.__name__} for {seconds:.1f} s; {size} members, {voters} voters, {owners} owners"
     # in a full mesh each alert goes to all members, so the wave's own work takes long on slow cores

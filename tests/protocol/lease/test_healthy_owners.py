@@ -4,12 +4,15 @@ import pytest
 
 from rapid.protocol.epoch import agreement
 from rapid.protocol.epoch.agreement import Agreement
-from rapid.protocol.lease import own_lease
+from rapid.protocol.lease import renewal
 from rapid.settings import Settings
 from tests.protocol.lease.worlds import Owners, run_world
 
+SHORT = Settings(lease=2)
+"""A lease that does not outlast the usual timeouts of a view change."""
 
-@pytest.mark.parametrize("settings", [Settings.local(), Settings(), Settings.wan()], ids=["1", "2", "10"])
+
+@pytest.mark.parametrize("settings", [Settings.local(), Settings(), Settings.wan()], ids=["1", "4", "10"])
 def test_a_pause_of_half_a_lease_interrupts_nobody_whenever_it_begins(settings):
     owners = Owners(3, 3, settings=settings)
     for trial in range(18):
@@ -30,14 +33,13 @@ def test_the_first_keepers_may_all_fail_at_once(size, voters):
     assert not are_interrupted_when_the_first_keepers_fail(size, voters)
 
 
-def test_the_check_finds_keepers_that_are_asked_one_at_a_time(monkeypatch):
-    monkeypatch.setattr(own_lease, "MOST_KEEPERS", 0)
-    monkeypatch.setattr(own_lease, "RETRIED", 0)
+def test_the_check_finds_too_few_keepers(monkeypatch):
+    monkeypatch.setattr(renewal, "MOST_KEEPERS", renewal.KEEPERS)
     assert are_interrupted_when_the_first_keepers_fail(13, 13)
 
 
 def least_spare_in_a_change(change, size, voters, silent):
-    owners = Owners(size, voters)
+    owners = Owners(size, voters, settings=SHORT)
     world, version = owners.world, owners.world.newest.version
     world.crash(failed := owners.keepers[:silent], silent=True)
     other = owners.keepers[-1]
@@ -76,7 +78,7 @@ def test_the_check_finds_a_fast_round_that_is_waited_out(monkeypatch):
 
 def longest_agreement_among_few_survivors(seed):
     """Return the seconds from the first vote until all have the view, just after 12 of 25 have failed."""
-    owners = Owners(25, 25, seed)
+    owners = Owners(25, 25, seed, SHORT)
     world, version = owners.world, owners.world.newest.version
     world.crash(owners.keepers[13:], silent=True)
     world.update(owners.keepers[1], metadata={"draining": "yes"})
@@ -97,7 +99,7 @@ def test_the_check_finds_a_round_that_travels_only_by_gossip(monkeypatch):
 
 
 def least_spare_after_a_coordinator_fails():
-    owners = Owners(7, 7)
+    owners = Owners(7, 7, settings=SHORT)
     world = owners.world
     world.crash(failed := owners.keepers[-2:], silent=True)
     world.update(owners.keepers[0], metadata={"draining": "yes"})
@@ -121,12 +123,12 @@ def test_the_check_finds_a_classic_round_that_is_waited_out(monkeypatch):
 def test_an_owner_that_wakes_from_a_pause_finds_a_keeper_although_a_minority_has_failed_meanwhile(seed):
     owners = Owners(13, 13, seed)
     world, sleeper = owners.world, owners.keepers[-1]
-    while owners.left(sleeper) > 1.15:  # its renewal is almost due
+    while owners.left(sleeper) > 2.3:  # its renewal is almost due
         world.run(0.005)
-    world.pause(sleeper, 1.0)
-    world.run(0.99)
+    world.pause(sleeper, 2.0)
+    world.run(1.99)
     world.crash(failed := owners.keepers[:6], silent=True)
-    world.run(2.0)
+    world.run(4.0)
     assert not owners.interrupted(besides=failed)
     assert owners.spare(sleeper) > 0.1
 

@@ -215,22 +215,6 @@ def test_a_joiner_that_has_missed_the_query_gets_it_again_once(has_answered: boo
     assert asked(kept.keeper.request(joiner, 2, 0.02)) == []
 
 
-@pytest.mark.parametrize(
-    ("is_first", "after", "asks_all"), [(False, 0.51, True), (False, 0.49, False), (True, 0.51, False)]
-)
-def test_a_stand_in_asks_many_voters_in_its_first_round(is_first: bool, after: float, asks_all: bool) -> None:
-    first = Kept().view.voters.index(Kept().view.first_voter)
-    kept = Kept(at=first if is_first else first - 1)
-    kept.settled()
-    assert len(asked(kept.keeper.request(kept.one, 2, after * T))) == (9 if asks_all else 5 + SPARE)
-
-
-def test_a_keeper_without_a_vote_asks_only_voters() -> None:
-    view = Kept(5, 4).view
-    keeper = LeaseKeeper(named(8).endpoint, view, T, 100)
-    assert sorted(asked(keeper.request(named(7).endpoint, 1, 0.0))) == sorted(view.voters)
-
-
 @pytest.mark.parametrize(("silent", "is_hopeless"), [(2, False), (3, True)])
 def test_a_fast_round_is_hopeless_once_over_a_quarter_of_the_voters_are_overdue(silent, is_hopeless):
     kept = Kept()

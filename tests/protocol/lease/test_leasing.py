@@ -262,7 +262,7 @@ def test_a_lease_counts_from_its_request_however_late_the_answer_comes() -> None
     net.keep = hold_back
     use(net, user)
     asked = net.now
-    net.run(0.08)  # a little later it asks another keeper
+    net.run(0.08)
     user.receive(late[0], net.now)
     net.settle(user)
     assert leases(net, user)[0].until <= asked + T * (1 - DRIFT)

@@ -14,9 +14,9 @@ from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.keeper import FRESH
 from rapid.protocol.lease.leasing import Leasing
-from rapid.protocol.lease.own_lease import RETRY_AFTER
+from rapid.protocol.lease.renewal import MOMENT
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, Probe
-from rapid.protocol.outputs import LeaseRenewed, Notify, Output, Rejected, Send
+from rapid.protocol.outputs import LeaseRenewed, Notify, Output, Rejected, Reply, Send
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
 from tests.protocol.process import LAN, state_of
@@ -54,7 +54,7 @@ class Holder:
 
     def grant(self, now: float) -> LeaseGrant:
         """Its answer to query 5."""
-        [output] = self.hears(LeaseQuery(self.keeper, HERE, 7, 5, LAN.lease), now)
+        output, *_ = self.hears(LeaseQuery(self.keeper, HERE, 7, 5, LAN.lease), now)
         assert isinstance(output, Send)
         assert isinstance(output.message, LeaseGrant)
         assert output.to == self.keeper
@@ -187,20 +187,11 @@ def test_a_further_keeper_tells_its_version_to_a_member_that_is_behind(keeps, is
     assert sent == [(behind, Probe)] * tells
 
 
-def test_a_member_without_a_vote_stands_in_only_while_the_voters_answer_it() -> None:
-    holder = Holder()
-    holder.epoch.votes = False
-    holder.request()
-    for _ in range(2):
-        assert holder.hears(LeaseRequest(holder.keeper, HERE, 7, 5, LAN.lease)) == []
-    assert holder.context.stats["stand_ins_declined"] == 2
-
-
 def test_a_member_asks_a_little_after_the_embargo_since_the_voters_learned_of_it_later() -> None:
     holder = Holder()
     holder.context.embargo.restart(0.0)
     assert holder.wake() == []
-    assert holder.leasing.due == holder.context.embargo.until + RETRY_AFTER * LAN.lease
+    assert holder.leasing.due == holder.context.embargo.until + MOMENT * LAN.lease
     holder.request()
 
 
@@ -219,17 +210,6 @@ def test_a_member_takes_a_lease_from_the_end_of_the_embargo_on() -> None:
     assert holder.hears(answer, 0.5) == renewed(settled=True, installed=True)
 
 
-@pytest.mark.parametrize(("has_voted", "keepers"), [(False, 2), (True, 1)])
-def test_a_member_that_has_voted_retries_with_only_one_keeper(has_voted: bool, keepers: int) -> None:
-    holder = Holder(5)
-    holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
-    if has_voted:
-        holder.epoch.agreement.propose(Cut.of(), 0.0)
-        holder.context.outbox.drain()
-    holder.request()
-    assert len(holder.wake()) == keepers
-
-
 @pytest.mark.parametrize("collecting", [False, True])
 def test_a_keeper_reports_overdue_voters_to_an_epoch_that_collects(collecting, monkeypatch) -> None:
     holder, reports, overdue = Holder(keeps=True), [], FRESH * LAN.lease
@@ -239,3 +219,51 @@ def test_a_keeper_reports_overdue_voters_to_an_epoch_that_collects(collecting, m
     for now in (overdue - 0.01, overdue):
         holder.leasing.check_voters(now)
     assert reports == [overdue] * collecting
+
+
+@pytest.mark.parametrize(("has_voted", "keepers"), [(False, 1), (True, 0)])
+def test_a_member_that_has_voted_adds_no_keeper(has_voted: bool, keepers: int) -> None:
+    holder = Holder(5)
+    holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
+    if has_voted:
+        holder.epoch.agreement.propose(Cut.of(), 0.0)
+        holder.context.outbox.drain()
+    holder.request()
+    assert len([one for one in holder.wake() if not one.message.relay]) == keepers
+
+
+def test_a_further_keeper_is_answered_on_its_own_connection_and_the_first_voter_is_still_asked() -> None:
+    holder = Holder()
+    [other] = set(holder.view.endpoints) - {holder.me, holder.keeper}
+    holder.leasing.receive(LeaseQuery(other, HERE, 7, 5, LAN.lease), 0.0, "connection")
+    grant, request = holder.context.outbox.drain()
+    assert (type(grant), grant.message.request) == (Reply, 0)
+    assert (request.to, type(request.message)) == (holder.keeper, LeaseRequest)
+    holder.leasing.receive(LeaseQuery(holder.keeper, HERE, 7, 5, LAN.lease), 0.0, "connection")
+    assert [type(one) for one in holder.context.outbox.drain()] == [Send]
+
+
+@pytest.mark.parametrize(("votes", "relay"), [(True, True), (False, False)])
+def test_a_lease_is_passed_on_until_it_is_due_for_renewal_and_then_the_next_one(votes, relay) -> None:
+    holder = Holder()
+    holder.epoch.votes = votes  # up to eight members of 0.12.0 ask a member without a vote like a keeper
+    first = Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True)
+    holder.hears(first)
+    request = LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay)
+    assert holder.hears(request, 0.5) == [Send(at(1), replace(first, sender=holder.me, number=5, age=0.5))]
+    due = holder.leasing.due
+    second = replace(first, number=holder.request())
+    assert holder.hears(request, due) == []
+    assert Send(at(1), replace(first, sender=holder.me, number=5)) in holder.hears(second, due)
+    holder.hears(first, due)
+    assert holder.hears(request, due) == [Send(at(1), replace(first, sender=holder.me, number=5))]
+
+
+def test_a_member_without_work_fetches_one_lease_for_all_neighbours_that_ask() -> None:
+    holder = Holder()
+    holder.context.lease.use(False, 0.0)
+    [fetch] = holder.hears(LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True))
+    assert holder.hears(LeaseRequest(at(9), HERE, 7, 6, LAN.lease, relay=True), 0.1) == []
+    answer = Lease(fetch.to, HERE, 7, fetch.message.number, 0.0, settled=True, installed=True)
+    assert holder.hears(replace(answer, number=answer.number + 1), 0.2) == []
+    assert [(one.to, one.message.age) for one in holder.hears(answer, 0.2)] == [(at(1), 0.0), (at(9), 0.1)]

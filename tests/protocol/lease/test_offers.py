@@ -78,12 +78,6 @@ def test_members_hold_the_shortest_lease_and_remember_the_longest_until_it_has_e
     assert (durations.held, durations.longest) == (4.0, 4.0)
 
 
-def test_beside_an_older_release_a_member_holds_its_own_lease():
-    durations = Durations(2.0)
-    durations.follow(configuration(member(1, level=2), member(2, 1.0)), 0.0)
-    assert durations.held == 2.0
-
-
 def test_a_voter_with_a_short_lease_vouches_only_after_the_longest_one():
     voter, worker = member(1), member(2, 24.0)
     lease = OwnLease(voter.endpoint, 2.0, Random(1))
@@ -101,7 +95,7 @@ def test_a_shortened_lease_is_renewed_in_time_while_the_long_one_runs_out():
         for _ in range(1 if view.size == 1 else 60):
             now = lease.due
             assert now == 0.0 or lease.until - now > 0.3
-            [keeper], request = lease.ask(now)
+            [(keeper, request)] = lease.ask(now)
             lease.on_answered(Lease(keeper, view.cluster_id, 1, request.number, 0.0, False, False), now)
     assert now > 24.0
 

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from rapid.overlay.member import LEVEL_0_4
 from rapid.protocol.context import ANY_NODE, Context
+from rapid.protocol.lease.renewal import list_keepers
 from rapid.protocol.lease.starvation import Starvation
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseRequest, ProbeAck
 from rapid.protocol.options import NodeOptions
@@ -41,16 +41,15 @@ def test_one_lease_or_a_gap_in_the_answers_restarts_the_wait(context) -> None:
     assert judge(starvation, range(23, 34)) == [33]
 
 
-def test_an_observer_without_work_tries_each_other_keeper_until_one_answers(context) -> None:
-    mine, starvation = view(Net().form(4)[0]), Starvation(context)
-    subject = next(voter for voter in mine.voters if voter != mine.first_voter)
+def test_an_observer_without_work_tries_the_first_keepers_until_one_answers(context) -> None:
+    mine, starvation = view(Net().form(6)[0]), Starvation(context)
+    first, subject, third, *_ = list_keepers(mine)
     tried = [starvation.try_lease(mine, subject, now)[0][0] for now in (0, 0.5, 1)]
-    assert tried[0] == mine.first_voter
-    assert {*tried} == {*mine.voters} - {subject}
+    assert tried == [first, third, first]
     assert not starvation.try_lease(mine, subject, 1.4)
     for now in range(2, 13):
         ((keeper, request),) = starvation.try_lease(mine, subject, now)
-        assert keeper == tried[0]
+        assert keeper == third
         assert request == LeaseRequest(at(0), mine.cluster_id, mine.version, request.number, 2.0)
         starvation.on_lease(Lease(keeper, mine.cluster_id, mine.version, request.number, 0, False, False))
         assert bool(judge(starvation, [now])) is (now == 12)
@@ -61,21 +60,17 @@ def test_an_observer_without_work_tries_each_other_keeper_until_one_answers(cont
     assert not starvation.try_lease(mine, subject, 20)
 
 
-@pytest.mark.parametrize("has_older_member", [False, True])
-def test_a_member_that_hears_of_no_lease_is_removed_from_its_level_on(has_older_member) -> None:
+def test_a_member_that_hears_of_no_lease_is_removed() -> None:
     net = Net()
     nodes = form(net, 4)
-    if has_older_member:
-        nodes.append(net.add(4, 0, level=LEVEL_0_4))
-        assert net.until(lambda: agree(nodes, 5))
     victim = next(node for node in nodes if node.member.endpoint != view(node).first_voter)
     others = [node for node in nodes if node is not victim]
     net.keep = lambda source, to, message: (
         not (to == victim.member.endpoint and isinstance(message, Lease | LeaseGrant))
     )
     use(net, victim)
-    assert not net.until(lambda: agree(others, len(others)), 14)
-    assert net.until(lambda: agree(others, len(others)), 8) is not has_older_member
+    assert not net.until(lambda: agree(others, len(others)), 16)
+    assert net.until(lambda: agree(others, len(others)), 8)
 
 
 def test_a_lease_is_lacking_once_it_was_needed_in_vain_for_its_duration(context) -> None:
@@ -83,9 +78,9 @@ def test_a_lease_is_lacking_once_it_was_needed_in_vain_for_its_duration(context)
     lease.begin(view(Net().form(1)[0]), None, 0)
     assert not lease.is_lacking(100)
     lease.use(True, 100)
-    assert (lease.is_lacking(102), lease.is_lacking(102.1)) == (False, True)
+    assert (lease.is_lacking(104), lease.is_lacking(104.1)) == (False, True)
     lease.until = 110
-    assert (lease.is_lacking(112), lease.is_lacking(112.1)) == (False, True)
+    assert (lease.is_lacking(114), lease.is_lacking(114.1)) == (False, True)
     lease.end()
     assert not lease.is_lacking(200)
 

@@ -1,11 +1,12 @@
 """Owners that start or stop together leave the CPU time to the view change, and to the leases after it."""
 
-from rapid.protocol.messages import LeaseRequest, Probe
+from rapid.protocol.messages import LeaseMessage, Probe
 from rapid.protocol.outputs import LeaseRenewed, Left
+from rapid.protocol.recovery.embargo import embargo_time
 from tests.protocol.epoch.test_requests import start
 from tests.protocol.lease.spikes import Service
 
-OFFER = {"rapid.work": '[["shards","",2.0]]'}
+OFFER = {"rapid.work": '[["shards","",4.0]]'}
 
 
 def use_leases(world, members, used=True):
@@ -15,8 +16,9 @@ def use_leases(world, members, used=True):
 
 def test_members_ask_for_their_first_leases_when_their_offers_are_in_the_view():
     world, versions, renewed = start(24), set(), set()
+    world.run(embargo_time(world.settings))
     members, before = world.newest.endpoints, world.newest.version
-    world.watch(lambda _, message: isinstance(message, LeaseRequest) and versions.add(message.version))
+    world.watch(lambda _, message: isinstance(message, LeaseMessage) and versions.add(message.version))
     world.subscribe(lambda member, event: isinstance(event, LeaseRenewed) and renewed.add(member))
     world.update(members, metadata=OFFER)
     use_leases(world, members)
@@ -50,7 +52,7 @@ def scale_down(leavers):
 
 def test_many_leavers_end_after_the_first_renewal_and_new_subjects_are_probed_in_turn():
     ended, probes = scale_down(15)
-    assert 0.4 < min(ended) < max(ended) < 1.5
+    assert 0.8 < min(ended) < max(ended) < 3.0
     assert 1.0 < min(probes) < max(probes) - 2.0
 
 

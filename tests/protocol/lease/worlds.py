@@ -5,8 +5,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from random import Random
 
+from rapid.protocol.messages import LeaseQuery
 from rapid.protocol.outputs import Installed, LeaseRenewed
 from rapid.simulation import World
 
@@ -79,8 +81,20 @@ def run_world(seed):
     for number in range(rng.randint(0, 3)):
         one = rng.choice(healthy)
         world.after(rng.uniform(0, 8), lambda one=one, n=number: world.update(one, metadata={"n": str(n)}))
-    for start in (0, 4):
-        one, seconds = rng.choice(healthy), rng.choice([1.0, rng.random()])
+    for start in (0, 5):
+        one, seconds = rng.choice(healthy), rng.choice([1.0, rng.random()]) * world.settings.lease / 2
         world.after(start + rng.uniform(0, 2.5), lambda one=one, seconds=seconds: world.pause(one, seconds))
     world.run(14.0)
     return owners.interrupted(besides=gone)
+
+
+def count_lease_messages(world):
+    """Return a counter of the messages about leases, and one of the queries by keeper."""
+    sent, keepers = Counter(), Counter()
+
+    def count(sender, message):
+        sent["all"] += type(message).__name__.startswith("Lease")
+        keepers.update([sender] * isinstance(message, LeaseQuery))
+
+    world.watch(count)
+    return sent, keepers

@@ -30,7 +30,7 @@ def list_problems(fleet, episode):
 @pytest.mark.slow
 def test_the_check_finds_an_owner_that_renews_too_late(monkeypatch):
     assert not list_problems(Fleet(1, 22, REGIONS), Episode(events.pause_owners))
-    monkeypatch.setattr(own_lease, "SHORTEST_REST", own_lease.LONGEST_REST)
+    monkeypatch.setattr(own_lease, "RENEW_AFTER", 0.7)
     assert list_problems(Fleet(1, 22, REGIONS), Episode(events.pause_owners))
 
 
