@@ -115,8 +115,8 @@ def test_a_kill_among_the_opening_connections_takes_one_view_and_no_flood(seed):
 
 @pytest.mark.verify
 @pytest.mark.parametrize(("silent", "seconds"), [(False, 10.0), (True, 25.0)])
-@tree.scale_slow_start()
-def test_a_fifth_fails_in_the_instant_of_the_first_view(silent, seconds):
+def test_a_fifth_fails_in_the_instant_of_the_first_view(monkeypatch, silent, seconds):
+    monkeypatch.setattr("rapid.detection.slow_start.SLOW_START", 0)  # open connections as thousands do
     world, members = form(3, 0)
     world.start(crowd := [world.add(f"joiner{number}:7400", seeds=members[:1]) for number in range(150)])
     world.expect_agreement(10.0)

@@ -19,6 +19,7 @@ NEEDS = {
     "fastapi": {"fastapi", "starlette", "pydantic"},
     "prometheus": {"prometheus_client"},
     "opentelemetry": {"opentelemetry"},
+    "admin_token": set[str](),
     "asgi": set[str](),
     "channel_queues": set[str](),
     "channels": {"channels", "django", "msgpack"},
