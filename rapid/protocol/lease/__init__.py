@@ -12,6 +12,7 @@ of four rules:
 4. ``ownership.py``: a new owner waits for that duration and any announced hand-off time, unless it knows that
    the old owner has stopped.
 
+``renewal.py`` says whom a member asks, which affects only whether it keeps its lease.
 Members never compare their clocks. They assume only a bound on the clocks' rates (``drift.py``).
 docs/internals/ownership.md has the proof, and the rules that keep two clusters from working simultaneously.
 """

@@ -38,8 +38,7 @@ class Lease:
     **Delays that an owner survives.** An owner keeps its work through a pause, when a minority of the voters
     fails, and when the view changes while a voter is unresponsive, unless failure detection removes the owner
     first. Simultaneous delays add up. Together with a renewal, they may take at most 55 % of the lease
-    duration, or 20 % while the voters are so busy that requests queue up. A renewal takes two round trips,
-    and 1 ms for each member.
+    duration. A renewal takes two round trips, and 1 ms for each member.
 
     **Cancelled code.** If the lease is not renewed, the library cancels the work when a tenth of the lease
     remains. After the lease has expired:
