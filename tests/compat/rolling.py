@@ -74,6 +74,7 @@ class Upgrade:
     def _start(self, host, version):
         workers, is_new, source = self._workers, host == len(self._addresses), self._sources[version]
         options = {"listen": f"{self._ip}:0" if is_new else self._addresses[host], "seeds": self._addresses}
+        options["bootstrap_expect"] = 1  # the members start one by one
         if self._durable:
             options["state"] = str(workers.folder / f"state-{host}.sqlite")
         name = workers.start(host, options | self._more_options(), source, program=self.program)

@@ -195,7 +195,7 @@ async def test_the_metrics_of_the_alert_rules(network: VirtualNetwork) -> None:
     async def place(view: rapid.View) -> dict[str, rapid.Endpoint | None]:
         return {"a": view.members[0].endpoint, "b": None, "c": None}
 
-    async with Cluster(network.address(), settings=LOCAL, cluster_name="shop") as cluster:
+    async with Cluster(network.address(), settings=LOCAL, cluster_name="shop", bootstrap_expect=1) as cluster:
         registry = registry_for(cluster)
         async with rapid.shards(cluster, place, run, name="tenants"):
             await until(lambda: scraped(registry).get("rapid_work_running{kind=shards}{name=tenants}") == 1)

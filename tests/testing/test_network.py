@@ -67,7 +67,7 @@ def test_any_member_at_an_address_of_the_network_is_on_it() -> None:
     with Network() as network:
         seed, other = network.address(), network.address()
         with (
-            rapid.blocking.Cluster(seed, settings=network.settings) as a,
+            rapid.blocking.Cluster(seed, settings=network.settings, bootstrap_expect=1) as a,
             rapid.blocking.Cluster(other, seeds=[seed], settings=network.settings),
         ):
             assert a.wait_for(2, timeout=30).size == 2

@@ -101,7 +101,10 @@ def test_a_blocking_singleton_takes_calls_and_hands_off_its_state():
 
         return blocking.singleton(cluster, handle=handle, save=state.pop, restore=restore)
 
-    with Network() as network, blocking.Cluster(network.address(), settings=SETTINGS) as a:
+    with (
+        Network() as network,
+        blocking.Cluster(network.address(), settings=SETTINGS, bootstrap_expect=1) as a,
+    ):
         with blocking.Cluster(network.address(), seeds=[a.endpoint], settings=SETTINGS) as b:
             with block(b) as first:
                 assert first.call(b"a", timeout=30) == b"a"

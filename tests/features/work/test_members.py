@@ -162,7 +162,7 @@ async def test_a_member_whose_exclusive_block_ends_gives_the_work_to_another_and
 @virtual
 async def test_a_member_that_does_no_exclusive_work_any_more_gets_none_later(network: Any) -> None:
     """It was alone when its block ended, so there was nobody to hand the work over to."""
-    async with Cluster(network.address(), settings=Settings.local()) as alone:
+    async with Cluster(network.address(), settings=Settings.local(), bootstrap_expect=1) as alone:
         async with rapid.shards(alone, ["a"], AsyncMock()):
             pass
         taken: set[str] = set()

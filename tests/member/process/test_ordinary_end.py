@@ -223,7 +223,7 @@ def test_a_task_that_a_provider_has_left_does_not_keep_the_process_from_ending()
         "    left.append(asyncio.create_task(asyncio.sleep(1000)))\n"
         "    return [first.endpoint]\n"
         "with blocking.Cluster('127.0.0.1:0', settings=local) as first:\n"
-        "    with blocking.Cluster('127.0.0.1:0', seeds=provide, settings=local):\n"
+        "    with blocking.Cluster('127.0.0.1:0', seeds=provide, bootstrap_expect=1, settings=local):\n"
         "        pass\n"
     )
     run_python("-c", program, timeout=30, text=False)

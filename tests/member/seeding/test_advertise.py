@@ -38,7 +38,8 @@ async def detect(listen, seeds):
         return next(answers)
     settings = rapid.Settings.local(join_timeout=20 if seeds == "late" else 1)
     seeds = late if seeds == "late" else seeds
-    cluster = rapid.Cluster(listen, advertise="auto", seeds=seeds, settings=settings, tls=False)
+    options = {"seeds": seeds, "bootstrap_expect": 1, "settings": settings, "tls": False}
+    cluster = rapid.Cluster(listen, advertise="auto", **options)
     try:
         return (await cluster.bind()).host
     except rapid.BindError as error:

@@ -30,7 +30,7 @@ def home(tmp_path, monkeypatch):
 
 
 async def count_members(**options):
-    async with rapid.Cluster(ANY_PORT, settings=SETTINGS, **options) as member:
+    async with rapid.Cluster(ANY_PORT, settings=SETTINGS, bootstrap_expect=1, **options) as member:
         return member.view.size
 
 

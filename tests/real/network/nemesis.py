@@ -167,7 +167,7 @@ class Nemesis:
 
     def _start(self, host):
         addresses = [f"{each.address}:{PORT}" for each in self._network.hosts]
-        options = {"listen": addresses[host], "seeds": addresses[: self._listed]}
+        options = {"listen": addresses[host], "seeds": addresses[: self._listed], "bootstrap_expect": 1}
         if self._setup == "state":
             options["state"] = str(self._workers.folder / f"state-{host}.sqlite")
         self._workers.start(host, options, self._source, self._network.hosts[host].command, self.program)

@@ -24,7 +24,7 @@ class Site:
 
     def start(self, *numbers, **options):
         for number in numbers:
-            usual = {"listen": self.address(number), "seeds": [self.address(0)]}
+            usual = {"listen": self.address(number), "seeds": [self.address(0)], "bootstrap_expect": 1}
             self.workers.start(number, usual | options, wrap=self.hosts[number].command)
 
     def address(self, number):

@@ -39,7 +39,7 @@ class Site:
         self._environment = os.environ | {"RAPID_SECRET": secrets.token_hex(32), "RAPID_ADMIN_TOKEN": "key"}
 
     def start(self, number, **options):
-        options = {"listen": self.at[number], "seeds": self.at[:1], **options}
+        options = {"listen": self.at[number], "seeds": self.at[:1], "bootstrap_expect": 1, **options}
         command = self.hosts[number].command(sys.executable, str(SERVICE), json.dumps(options))
         with (self._folder / str(number)).open("a") as errors:
             process = started(*command, stderr=errors, env=self._environment)

@@ -54,7 +54,7 @@ def test_the_status_of_a_closed_port_blames_no_host():
 def test_a_first_seed_warns_only_of_seeds_that_never_refuse(is_one_silent):
     program = """
 async def main():
-    async with rapid.Cluster(seeds[0], seeds=seeds[:3]):
+    async with rapid.Cluster(seeds[0], seeds=seeds[:3], bootstrap_expect=1):
         await asyncio.sleep(4)
     print("founded")
 asyncio.run(main())

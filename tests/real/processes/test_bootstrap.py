@@ -117,7 +117,7 @@ async def test_two_clusters_with_merge_become_one(fleet: Fleet, tmp_path: Path) 
 @pytest.mark.verify
 async def test_of_two_clusters_of_equal_size_one_joins_the_other(fleet: Fleet) -> None:
     endpoints = free_endpoints(2)
-    options = ("--settings", "local", "--merge")
+    options = ("--settings", "local", "--merge", "--bootstrap-expect=1")
     # nobody is there when it looks for the other
     first = await fleet.start("--listen", endpoints[0], *options, *through(endpoints))
     await until(fleet, lambda: first.view)

@@ -25,6 +25,7 @@ async def start(
     fleet: Fleet, folder: Path, endpoints: Sequence[str], options: Sequence[str] = ()
 ) -> list[AgentProcess]:
     """An agent at each of these addresses, each with a file that is named after its address."""
+    options = ("--bootstrap-expect=1", *options)  # they start one by one
     return [
         await fleet.start(
             "--listen", endpoint, "--state", str(folder / endpoint), *through(endpoints[:2]), *options

@@ -25,6 +25,7 @@ from .waiting import (
     until_one_cluster,
 )
 
+FIRST_FOUNDS = ("--bootstrap-expect", "1")
 TRUSTING = (*LAN, "--set", "detector_window=1000", "--set", "detector_failures=1000")
 """It finds nobody faulty who is silent or refuses."""
 
@@ -52,7 +53,9 @@ async def test_a_restarted_agent_rejoins_while_its_old_entry_is_still_in_the_vie
 
 async def formed(fleet: Fleet, endpoints: Sequence[str], seeds: Sequence[str]) -> list[AgentProcess]:
     """One cluster of a process at each of these addresses, with LAN settings."""
-    agents = [await fleet.start("--listen", endpoint, *through(seeds)) for endpoint in endpoints]
+    agents = [
+        await fleet.start("--listen", endpoint, *FIRST_FOUNDS, *through(seeds)) for endpoint in endpoints
+    ]
     await until_one_cluster(fleet, agents)
     assert len(clusters_of(agents)) == 1
     return agents
@@ -70,7 +73,7 @@ async def test_the_cluster_survives_a_rolling_restart(fleet: Fleet, count: int) 
     for old in agents:
         old.kill()
         await until(fleet, lambda: old.ended)  # noqa: B023 - awaited within the turn
-        new = await fleet.start("--listen", str(old), *through(seeds))
+        new = await fleet.start("--listen", str(old), *FIRST_FOUNDS, *through(seeds))
         successors.append(new)
         await until(fleet, lambda: new.view)  # noqa: B023 - awaited within the turn
     await until_one_cluster(fleet, successors)
@@ -91,7 +94,7 @@ async def test_agents_that_are_all_restarted_at_once_form_one_new_cluster(fleet:
     successors = []
     for old in agents:
         await until(fleet, lambda: old.ended)  # noqa: B023 - awaited within the turn
-        successors.append(await fleet.start("--listen", str(old), *through(seeds)))
+        successors.append(await fleet.start("--listen", str(old), *FIRST_FOUNDS, *through(seeds)))
     await until_one_cluster(fleet, successors)
     [after] = clusters_of(successors)
     assert after != before

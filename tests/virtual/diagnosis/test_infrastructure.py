@@ -180,7 +180,7 @@ async def refusals_are_as_slow_as_on_windows(scene):
     """A first seed starts, and a joiner has only a closed port as its seed. Both need their own loopback."""
     program = """
 async def main():
-    async with rapid.Cluster(seeds[0], seeds=seeds[:2]):
+    async with rapid.Cluster(seeds[0], seeds=seeds[:2], bootstrap_expect=1):
         await rapid.Cluster(seeds[2], seeds=seeds[3:], settings=rapid.Settings.lan(join_timeout=6)).start()
 asyncio.run(main())
 """

@@ -35,7 +35,7 @@ def advise_new_cluster(survivors: Sequence[Report]) -> str:
     """Return instructions for forming a new cluster from the survivors of a lost one."""
     voters_first = sorted(survivors, key=lambda report: not report["votes"])
     founder = voters_first[0]
-    restart = advise_restart(survivors, founder["endpoint"]) + ", and no bootstrap_expect or cluster_id"
+    restart = advise_restart(survivors, founder["endpoint"]) + ", bootstrap_expect=1 and no cluster_id"
     if not founder["votes"]:
         restart += f"; let {founder['endpoint']} vote"
     command = advise_command(voters_first, "force-new-cluster")

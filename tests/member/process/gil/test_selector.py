@@ -199,7 +199,7 @@ async def main():
         async def seeds():
             echo = await asyncio.create_subprocess_exec("echo", str(first.endpoint), stdout=-1)
             return (await echo.communicate())[0].decode().split()
-        async with rapid.Cluster("127.0.0.1:0", seeds=seeds) as second:
+        async with rapid.Cluster("127.0.0.1:0", seeds=seeds, bootstrap_expect=1) as second:
             print(second.view.size)
 asyncio.run(main())
 """
