@@ -1,15 +1,38 @@
-"""Ends a join when the server that hosts the member is told to stop."""
+"""Ends a join when the server that hosts the member is told to stop, or is about to give up on it."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
+import sys
 import threading
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from types import FrameType
 
 from rapid.errors import JoinError
+
+JOIN_LIMIT = 25.0
+"""Seconds for a join under gunicorn's ASGI worker, which after 30 s would serve without the lifespan."""
+
+
+def _is_gunicorn(worker: str = "base") -> bool:
+    return (
+        os.environ.get("SERVER_SOFTWARE", "").startswith("gunicorn")
+        and f"gunicorn.workers.{worker}" in sys.modules
+    )
+
+
+@contextmanager
+def exit_if_cancelled() -> Iterator[None]:
+    """End gunicorn's ASGI worker if it cancels the lifespan, since it would serve without a member."""
+    try:
+        yield
+    except asyncio.CancelledError:
+        if _is_gunicorn("gasgi"):
+            asyncio.get_running_loop().call_soon(sys.exit, "rapid: gunicorn has cancelled the lifespan")
+        raise
 
 
 @asynccontextmanager
@@ -19,7 +42,7 @@ async def abort_on_signal() -> AsyncIterator[None]:
     An ASGI server notes these signals, but acts on them only after the application has started. The server's
     handlers are still called. Signals without a handler keep their default effect.
     """
-    loop, limit = asyncio.get_running_loop(), asyncio.timeout(None)
+    loop, limit = asyncio.get_running_loop(), asyncio.timeout(JOIN_LIMIT if _is_gunicorn("gasgi") else None)
     on_main_thread = threading.current_thread() is threading.main_thread()
     handlers = {
         int(number): handler
@@ -29,14 +52,17 @@ async def abort_on_signal() -> AsyncIterator[None]:
     received: list[str] = []
     is_open = True
 
-    def abort() -> None:
+    def abort(number: int) -> None:
+        if is_open and number == signal.SIGTERM and _is_gunicorn():
+            # a reload sends it too, and a failed start-up would stop the whole server
+            sys.exit(0)
         if is_open and not limit.expired():
             limit.reschedule(loop.time())
 
     def handle(number: int, frame: FrameType | None) -> None:
         received.append(signal.Signals(number).name)
         handlers[number](number, frame)
-        loop.call_soon_threadsafe(abort)
+        loop.call_soon_threadsafe(abort, number)
 
     try:
         async with limit:
@@ -46,7 +72,13 @@ async def abort_on_signal() -> AsyncIterator[None]:
     except TimeoutError:
         if not limit.expired():
             raise
-        raise JoinError(f"the server received {received[0]} while joining; the member is closed") from None
+        cause = (
+            f"received {received[0]} while joining" if received else f"allows {JOIN_LIMIT:g} s for the join"
+        )
+        raise JoinError(f"the server {cause}; the member is closed") from None
+    except asyncio.CancelledError:
+        with nullcontext() if received else exit_if_cancelled():
+            raise
     finally:
         is_open = False
         for number, handler in handlers.items():
