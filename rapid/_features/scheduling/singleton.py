@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 class ScheduleSingleton(singleton):
     """A singleton that also tells its schedule about the other candidates, and can decline the work."""
 
+    _outlasts_moves = True
+
     def find_peers(self) -> list[Endpoint]:
         """Return the other members that have entered this schedule."""
         me = self._services.endpoint

@@ -34,7 +34,11 @@ class HandOff(Generic[Key]):
             drained = await self._finish_calls(term, deadline)
             if drained and job.drain is not None and (job.handle is not None or not term.returned):
                 term.draining = True
-                drained = await self._wait(term, [term.spawn(self._drain(term, job.drain))], deadline)
+                draining = term.spawn(self._drain(term, job.drain))
+                if job.outlasts_moves and self._block.stays:
+                    await self._wait_while_staying(term, draining)
+                    deadline = clock() + job.handoff_timeout
+                drained = await self._wait(term, [draining], deadline)
                 drained = drained and await self._finish_calls(term, deadline)
             if not drained:
                 self._reporter.drain_cut(term.item, timed_out=clock() >= deadline)
@@ -49,6 +53,13 @@ class HandOff(Generic[Key]):
         if problem is not None and term.saved is not None:
             self._reporter.state_lost(term.item, problem)
         term.saved = None
+
+    async def _wait_while_staying(self, term: Term[Key], task: asyncio.Task[None]) -> None:
+        """Wait for a task as long as the lease lasts, until the context exits or the member is sick."""
+        block = self._block
+        task.add_done_callback(lambda _: block.changed.fire())
+        while block.stays and not task.done() and (end := term.lease_end() - block.margin) > clock():
+            await block.changed.until(lambda: task.done() or not block.stays, end)
 
     async def _finish_calls(self, term: Term[Key], deadline: float) -> bool:
         """Wait for an item's running calls, and new nested ones; return whether all finished in time."""

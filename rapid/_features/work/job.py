@@ -52,6 +52,8 @@ class Job(Generic[Key]):
     grace: float = 5.0
     abandons_run: bool = False
     """Whether the exit stops waiting for ``run`` after a timeout. True for a thread without a lease."""
+    outlasts_moves: bool = False
+    """Whether ``handoff_timeout`` begins only when the context exits or the member is sick."""
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str):

@@ -38,7 +38,7 @@ from rapid._features.work.placed_changes import Place, PlacedChanges
 from rapid._features.work.reporter import Reporter
 from rapid._features.work.state import END_BEFORE, BlockState
 from rapid._features.work.steps import intercept_steps, start_task
-from rapid._features.work.term import Term
+from rapid._features.work.term import End, Term
 from rapid._features.work.transfer import Reply, Transfers
 from rapid._member.process.clock import clock
 from rapid._member.runtime.services.kept_items import Kept
@@ -332,7 +332,11 @@ class Supervisor(Generic[Key]):
 
     def _create_term(self, item: Key, saved: bytes | None) -> Term[Key]:
         previous = self._last_ending.get(item_id(item)) if self._last_ending else None
-        earlier = [] if previous is None else previous.unfinished()
+        if previous is not None and previous.started and self._job.outlasts_moves:
+            # asking for its unfinished tasks would start the timeout for their end
+            earlier: list[End] = [self._spawn(self.state.changed.until(lambda: previous.closed, inf))]
+        else:
+            earlier = [] if previous is None else previous.unfinished()
         term = self._terms[item] = Term(self.state, self._reporter, self._fail, item, saved, earlier)
         return term
 
@@ -413,10 +417,11 @@ class Supervisor(Generic[Key]):
             if self.state.needs_lease and (view := self.state.view) is not None:
                 self._client.release(self, view.cluster_id, view.version)
 
-    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[None]:
         task = start_task(self.state.loop, coroutine, self.state.context.copy())
         self._helpers[task] = None
         task.add_done_callback(self._on_helper_ended)
+        return task
 
     def _on_helper_ended(self, task: asyncio.Task[None]) -> None:
         del self._helpers[task]
@@ -443,7 +448,9 @@ class Supervisor(Generic[Key]):
             state.lose_all(self._mark_lost)
             await self._end(self._just_lost)
             if self._job.handoff:
-                await state.changed.until(lambda: not self._ending, state.ownership.loss.limit + state.margin)
+                loss = state.ownership.loss
+                limit = min(loss.limit, loss.until + self._job.handoff)
+                await state.changed.until(lambda: not self._ending, limit + state.margin)
             elif moved:
                 # a departure right now would make the next owners wait for one more view
                 deadline = clock() + GOES_ON * self._client.durations.held

@@ -298,7 +298,7 @@ class Lifetime:
         """Wait until all contexts of exclusive work have handed off their items, and cancel the late ones."""
         offers = {block: offer for block in lease.blocks if (offer := block.offer) is not None}
         if offers:
-            longest = max(offer.handoff for offer in offers.values()) + 2 * lease.durations.longest
+            longest = max(offer.hurry().handoff for offer in offers.values()) + 2 * lease.durations.longest
             retired = [asyncio.wrap_future(block.retire()) for block in offers]
             await asyncio.wait(retired, timeout=min(within, self._options.settings.leave_timeout + longest))
             for block, ended in zip(offers, retired, strict=True):

@@ -118,9 +118,9 @@ class Ownership(Generic[Item]):
         self._note_losers(handoffs if losers is None or not follows else losers, handoffs)
         waited = now + at_least(self.duration)
         for claim in self._distinct_claims():
-            # an extension stops with a view that does not announce it, such as the removal of its member
-            for holder in claim.holders.keys() - handoffs.keys():
-                claim.holders[holder] = min(claim.holders[holder], waited)
+            # an extension stops with a view that announces less, such as the removal of its member
+            for holder, until in claim.holders.items():
+                claim.holders[holder] = min(until, waited + at_least_there(handoffs.get(holder, 0.0)))
         new = _Claim(version, waited, {one: waited + at_least_there(handoffs[one]) for one in self._losers})
         old, kept = self._claims, self._claims if follows else {}
         self._claims = {item: kept.get(item, new) for item in items}

@@ -4,13 +4,14 @@ They have no I/O and are defined in the core, so that the simulator checks the s
 """
 
 from rapid.protocol.lease.drift import at_least
-from rapid.protocol.lease.offers import Offer, is_idle, select_offers
+from rapid.protocol.lease.offers import LONGEST, Offer, is_idle, select_offers
 from rapid.protocol.lease.ownership import GOES_ON, Loss, Ownership
 from rapid.protocol.outputs import LeaseRenewed
 from rapid.protocol.recovery.embargo import embargo_time
 
 __all__ = [
     "GOES_ON",
+    "LONGEST",
     "LeaseRenewed",
     "Loss",
     "Offer",

@@ -1,0 +1,96 @@
+"""A healthy owner finishes a running job, whoever joins; an owner that stops or is sick does not."""
+
+import asyncio
+
+import pytest
+
+import rapid
+from rapid.testing import virtual
+
+LONG = 90
+"""Seconds for a job: longer than every timeout of a hand-off."""
+
+
+class Export:
+    """A long job, with the times at which its runs began and ended."""
+
+    def __init__(self, network):
+        self.network, self.runs, self.ends = network, [], []
+
+    async def app(self, cluster):
+        async def job(tick, token):
+            self.runs.append((cluster, self.network.now))
+            outcome = "cancelled"
+            try:
+                await asyncio.sleep(LONG)
+                outcome = "finished"
+            finally:
+                self.ends.append((outcome, self.network.now))
+
+        async with rapid.schedule(cluster, job, name="export", every=5, max_lateness=600) as self.block:
+            await asyncio.Event().wait()
+
+    async def start(self, **options):
+        await self.network.start(3)
+        self.owner = await self.network.add(app=self.app, votes=False, **options)
+        await self.network.until(lambda: self.runs)
+
+    async def displace(self):
+        """Add members until one of them is to own the schedule, and return it."""
+        while True:
+            member = await self.network.add(app=self.app, votes=False)
+            await asyncio.sleep(1)
+            if self.block.owner() == member.me:
+                return member
+            await member.leave()
+            assert not self.ends, "the job has ended before any member displaced its owner"
+
+    async def expect(self, outcome, by):
+        """Check how the first job ends, and that the next one starts afterwards and by that time."""
+        await self.network.until(lambda: len(self.runs) > 1, timeout=200)
+        assert self.ends[0][0] == outcome
+        assert self.ends[0][1] <= self.runs[1][1] <= by
+
+
+@virtual(seeds=2)
+async def test_a_join_waits_for_the_job_and_the_members_own_lease_stays_valid(network):
+    await (export := Export(network)).start()
+    with export.owner.lease as lease:
+        heir = await export.displace()
+        while not export.ends:
+            assert lease.valid
+            await asyncio.sleep(0.5)
+    await export.expect("finished", export.runs[0][1] + LONG + 1)
+    assert export.runs[1][0] is heir
+
+
+@virtual
+async def test_the_job_goes_on_when_the_schedule_moves_back(network):
+    await (export := Export(network)).start()
+    await (await export.displace()).leave()
+    await export.expect("finished", export.runs[0][1] + LONG + 5)
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+@pytest.mark.parametrize("fault", ["leave", "stop", "partition", "sickness"])
+@virtual
+async def test_an_owner_that_ends_or_is_sick_does_not_keep_the_schedule(network, fault, has_moved):
+    healthy = [True]
+
+    async def check():
+        return bool(healthy)
+
+    await (export := Export(network)).start(self_check=rapid.SelfCheck(check, interval=0.5))
+    if has_moved:
+        await export.displace()
+    else:
+        await network.add(app=export.app, votes=False)
+    began = network.now
+    if fault == "partition":
+        network.partition(export.owner)
+    elif fault == "sickness":
+        healthy.clear()
+    else:
+        await (export.owner.leave() if fault == "leave" else network.stop(export.owner))
+    await export.expect("cancelled", began + 20)
+    assert fault not in ("leave", "stop") or export.ends[0][1] >= began + 10
