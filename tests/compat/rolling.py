@@ -165,7 +165,7 @@ class ExclusiveUpgrade(Upgrade):
 
 
 class RoundTrip(ExclusiveUpgrade):
-    """The same through an upgrade and a roll-back, with enough members for the tree and the sentinels."""
+    """The same through an upgrade and a roll-back, with enough members for the convergecast tree."""
 
     AT_ONCE = 4
 

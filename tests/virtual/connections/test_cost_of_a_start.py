@@ -128,5 +128,5 @@ def test_members_that_await_their_witness_do_not_ask_one_keeper_after_another():
         await network.until(lambda: replicas.owners, 8)
         return connections.call_count
 
-    # the keeper and its members connect to each other, and six sentinels probe seven voters
-    assert VirtualNetwork().run(main) <= 2 * 30 + 6 * 7
+    # the keeper and its members connect to each other
+    assert VirtualNetwork().run(main) <= 2 * 30
