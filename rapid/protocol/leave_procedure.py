@@ -16,10 +16,8 @@ from rapid.protocol.messages import Leaving
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import LeaveDelayed
 from rapid.protocol.vote_check import VoteCheck
-from rapid.settings import Settings, is_given
+from rapid.settings import Settings
 
-LONGEST_STAY = 4
-"""How many ``leave_timeout`` a needed voter stays at most. That is enough to detect and remove a failure."""
 CHECK_TIME = 1.5
 """How many ``probe_timeout`` before its timeout a leaving voter begins to probe the others."""
 LINGER = 0.2, 0.6
@@ -28,11 +26,8 @@ take the CPU time just when the owners that stay need their first lease on the n
 
 
 def longest_leave(settings: Settings) -> float:
-    """Return the most seconds that a leaving voter stays when the others need its vote.
-
-    That is a multiple of ``leave_timeout``, or exactly that timeout if the application has set it.
-    """
-    return settings.leave_timeout * (1 if is_given(settings, "leave_timeout") else LONGEST_STAY)
+    """Return the most seconds that a leaving voter stays when the others need its vote."""
+    return settings.leave_timeout * settings.stay_factor
 
 
 def announce(

@@ -9,7 +9,7 @@ from rapid.detection.alert import Alert
 from rapid.detection.failure_detector import FailureDetectorFactory
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import PROTOCOL_LEVEL, ClusterId, checked_cluster_name
-from rapid.settings import Settings, is_given, require_consistent
+from rapid.settings import Settings, require_consistent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,14 +57,8 @@ class NodeOptions:
     def first_join_timeout(self) -> float:
         """The timeout of this process's first join, in seconds: ``join_timeout`` plus ``busy_timeout``.
 
-        The default ``join_timeout`` is doubled if the witness may answer from an outdated cache. A busy
+        A witness that may answer from a cache adds its ``wait``, which exceeds the cache's age. A busy
         observer delays the join for up to its ``busy_timeout``, which is assumed to equal this process's own.
         """
-        timeout, may_cache = self.settings.join_timeout, self.witness_wait and not self.witness_is_current
-        if (
-            may_cache
-            and timeout == Settings.lan().join_timeout
-            and not is_given(self.settings, "join_timeout")
-        ):
-            timeout *= 2
+        timeout = self.settings.join_timeout + (0.0 if self.witness_is_current else self.witness_wait or 0.0)
         return timeout + self.settings.busy_timeout

@@ -12,7 +12,7 @@ from tests.support.waiting import until
 ROOT = Path(__file__).parents[2]
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()
-QUICK = Settings.local(quorum_timeout=0.3, reinforcement_timeout=0.2, leave_timeout=0.5)
+QUICK = Settings.local(quorum_timeout=0.3, reinforcement_timeout=0.2, leave_timeout=0.5, stay_factor=1)
 """Those that are cut off say so soon."""
 
 

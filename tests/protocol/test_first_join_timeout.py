@@ -1,50 +1,33 @@
-"""A witness with a cache doubles the default ``join_timeout``, but never one that the application gave."""
+"""Equal settings give equal timeouts, and a witness with a cache adds its wait to that of the first join."""
 
+import json
 import pickle
-from copy import copy, deepcopy
-from dataclasses import asdict, replace
+from dataclasses import asdict
 
 import pytest
 
 from rapid import Settings
+from rapid._member.runtime.leave_budget import Budget
+from rapid.protocol.leave_procedure import longest_leave
 from rapid.protocol.options import NodeOptions
-from rapid.settings import is_given
 
 
-def repickle(settings):
-    return pickle.loads(pickle.dumps(settings))
+@pytest.mark.parametrize(("is_current", "seconds"), [(False, 30 + 14), (True, 30)])
+def test_a_witness_with_a_cache_adds_its_wait(is_current, seconds):
+    assert NodeOptions(witness_wait=14.0, witness_is_current=is_current).first_join_timeout == seconds
+    assert NodeOptions().first_join_timeout == 30
 
 
-copied = pytest.mark.parametrize(
-    "duplicate", [lambda it: it, copy, deepcopy, repickle, lambda it: repickle(replace(repickle(it), k=11))]
-)
-
-
-@pytest.mark.parametrize(
-    ("settings", "seconds"),
-    [
-        (Settings(), 60),
-        (Settings.lan(lease=3), 60),
-        (replace(Settings.lan(), lease=3), 60),
-        (deepcopy(Settings.lan()), 60),
-        (Settings(**asdict(Settings.lan())), 60),
-        (Settings(join_timeout=30), 30),
-        (Settings(join_timeout="30s"), 30),
-        (replace(Settings.lan(), join_timeout=30.0), 30),
-        (Settings.wan(), 120),
-    ],
-)
-@copied
-def test_only_the_default_is_doubled(settings, seconds, duplicate):
-    settings = duplicate(settings)
-    assert NodeOptions(settings=settings, witness_wait=5.0).first_join_timeout == seconds
-    assert NodeOptions(settings=settings).first_join_timeout == settings.join_timeout
-    assert type(settings.join_timeout) in (int, float)  # or YAML's safe_dump refuses it
-
-
-@copied
 @pytest.mark.parametrize("preset", [Settings.lan, Settings.wan, Settings.local])
-def test_a_copy_knows_which_times_were_given(preset, duplicate):
-    settings = duplicate(preset(leave_timeout=f"{preset().leave_timeout}s"))
-    assert replace(settings, k=10) == preset()
-    assert (is_given(settings, "leave_timeout"), is_given(settings, "exit_timeout")) == (True, False)
+def test_equal_settings_give_equal_timeouts(preset):
+    def list_timeouts(settings):
+        assert settings == preset()
+        joining = NodeOptions(settings=settings, witness_wait=5.0).first_join_timeout
+        return joining, longest_leave(settings), Budget.for_exit(settings, longest_leave(settings))
+
+    rebuilt = Settings(**json.loads(json.dumps(asdict(preset()))))
+    assert (
+        list_timeouts(rebuilt)
+        == list_timeouts(pickle.loads(pickle.dumps(preset())))
+        == list_timeouts(preset())
+    )

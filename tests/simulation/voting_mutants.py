@@ -113,7 +113,7 @@ def one_witness_is_enough(plant: pytest.MonkeyPatch) -> None:
 
 def needed_voter_gives_up(plant: pytest.MonkeyPatch) -> None:
     """A leaver ends at its timeout, although the others need its vote."""
-    plant.setattr("rapid.protocol.leave_procedure.LONGEST_STAY", 1)
+    plant.setattr("rapid.protocol.leave_procedure.longest_leave", lambda settings: settings.leave_timeout)
     plant.setattr("rapid.protocol.vote_check.VoteCheck.is_spare", lambda *_: True)
 
 

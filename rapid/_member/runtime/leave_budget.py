@@ -7,7 +7,7 @@ from math import inf
 from typing import NamedTuple
 
 from rapid._base.log import log
-from rapid.settings import Settings, is_given
+from rapid.settings import Settings
 
 NOT_LEFT = "the others count it as failed, and lose their quorum if half of the voters have failed"
 
@@ -32,9 +32,9 @@ class Budget(NamedTuple):
         """Return the budget of an urgent exit, with ``lease`` extra seconds for a lease to expire."""
         timeout = settings.exit_timeout + lease
         reserve = shortest_leave(settings)
-        if not is_given(settings, "exit_timeout"):
+        if settings.stay_factor > 1:
             return cls(timeout, max(timeout + reserve, longest_leave), reserve, handoff=timeout)
-        # the application has chosen this time for its drains, so the leave takes only a few round trips of it
+        # the limit is strict, so the leave takes only a few round trips from the time of the drains
         reserve = min(settings.exit_timeout / 8, settings.probe_timeout / 2)
         return cls(timeout, timeout, reserve, handoff=timeout - reserve)
 

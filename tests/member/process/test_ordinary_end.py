@@ -198,7 +198,7 @@ def test_a_member_whose_departure_nobody_agrees_on_holds_the_process_up_for_exit
     program = (
         "import sys, rapid\n"
         "from rapid import blocking\n"
-        "S = rapid.Settings.local(exit_timeout=0.2, leave_timeout=80000, probe_interval=80000)\n"
+        "S = rapid.Settings.local(exit_timeout=0.2, stay_factor=1, probe_interval=80000)\n"
         "a = blocking.Cluster('127.0.0.1:0', settings=S)\n"
         "a.start()\n"
         "b = blocking.Cluster('127.0.0.1:0', seeds=[a.endpoint], settings=S)\n"

@@ -132,7 +132,7 @@ async def test_an_expectation_that_is_not_met(network, monkeypatch: pytest.Monke
     monkeypatch.setattr("rapid._member.runtime.lifetime.JOIN_REPORT_TIMEOUT", 0.1)
     settings = Settings.local(join_attempt_timeout=0.1, join_timeout=1.0)
     async with AsyncExitStack() as stack:
-        a = await member(stack, network.address(), settings=Settings.local(leave_timeout=0.1))
+        a = await member(stack, network.address(), settings=Settings.local(leave_timeout=0.1, stay_factor=1))
         late = Cluster(network.address(), seeds=[a.endpoint], bootstrap_expect=3, settings=settings)
         with pytest.raises(rapid.JoinError, match="2 of the 3"):
             await late.start()

@@ -60,8 +60,8 @@ def stop_one(way, settings=None, *, has_failure=False, **work):
     ("settings", "clean_up", "longest"),
     [
         (None, 0, 2.3),
-        (None, 60, 4.3),
-        (Settings(exit_timeout=2), 0, 2.0),
+        (None, 60, 6.3),
+        (Settings(stay_factor=1), 0, 2.0),
         (Settings(leave_timeout=2), 0, 2.3),
     ],
 )
@@ -77,7 +77,7 @@ def test_a_slow_hand_off_does_not_use_up_the_time_for_the_leave(settings, clean_
     [
         ("cancellation", 1.7, None),
         ("return", 8.0, None),
-        ("cancellation", 1.7, Settings(exit_timeout=2)),
+        ("cancellation", 1.7, Settings(stay_factor=1)),
         ("exception", 9.6, Settings(exit_timeout=10)),
         ("cancellation", 1.9, Settings(leave_timeout=2)),
     ],
@@ -95,13 +95,13 @@ def test_a_drain_that_outlasts_the_budget_is_reported_with_that_cause():
 
 
 def test_work_without_a_drain_delays_the_leave_only_until_its_lease_ends():
-    seconds, has_left, _ = stop_one("cancellation", Settings(exit_timeout=6), drain=None, clean_up=60)
+    seconds, has_left, _ = stop_one("cancellation", Settings(exit_timeout=10), drain=None, clean_up=60)
     assert has_left
-    assert seconds < 6
+    assert seconds < 2 * Settings().lease
 
 
 def test_a_clean_up_beyond_the_timeout_of_the_application_prevents_the_leave():
-    seconds, has_left, log = stop_one("cancellation", Settings(exit_timeout=2), clean_up=60)
+    seconds, has_left, log = stop_one("cancellation", Settings(stay_factor=1), clean_up=60)
     assert not has_left
     assert seconds == pytest.approx(2.0, abs=0.15)
     assert "exclusive work has not ended in time, so this member could not leave" in log
@@ -118,8 +118,10 @@ def test_a_needed_voter_stays_and_says_why(way):
 @pytest.mark.parametrize(
     ("way", "name"), [*product(URGENT, ["exit_timeout"]), *product(["return", "exit"], ["leave_timeout"])]
 )
-def test_a_timeout_of_the_application_is_a_limit_and_the_member_names_the_consequence(way, name):
-    seconds, has_left, log = stop_one(way, Settings(**{name: 2.0}), has_failure=True, works=False)
+def test_a_strict_timeout_is_a_limit_and_the_member_names_the_consequence(way, name):
+    seconds, has_left, log = stop_one(
+        way, Settings(stay_factor=1, **{name: 2.0}), has_failure=True, works=False
+    )
     assert not has_left
     assert seconds == pytest.approx(2.0, abs=0.1)
     [warning] = [line for line in log.splitlines() if FAILED in line]

@@ -316,7 +316,7 @@ async def test_a_cancel_scope_of_anyio_lets_the_work_drain(network):
     await survivor.wait_for(predicate=lambda view: view.size == 1, timeout=0.1)
 
 
-@pytest.mark.parametrize("settings", [Settings(), Settings.wan(), Settings(exit_timeout=2)])
+@pytest.mark.parametrize("settings", [Settings(), Settings.wan(), Settings(stay_factor=1)])
 @virtual
 async def test_repeated_cancellations_leave_half_of_the_exit_timeout_for_the_leave(network, settings):
     survivor = await network.add(settings=settings)

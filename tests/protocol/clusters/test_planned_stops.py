@@ -72,7 +72,9 @@ def test_a_needed_voter_stays_until_the_failure_is_decided_and_says_why():
     assert recovers(world)
 
 
-@pytest.mark.parametrize(("settings", "limit"), [(Settings(leave_timeout=3), inf), (None, 3.0)])
+@pytest.mark.parametrize(
+    ("settings", "limit"), [(Settings(leave_timeout=3, stay_factor=1), inf), (None, 3.0)]
+)
 def test_a_limit_of_the_application_holds_for_a_needed_voter(settings, limit):
     world, (_, leaver, dead) = cluster(3, settings=settings)
     world.crash(dead, silent=True)
