@@ -18,8 +18,8 @@ import rapid
 from benchmarks.exclusive.record import JOB, STEP, Writer
 from benchmarks.peers.contract import exit_with_stdin, report
 from rapid._base.system.unix import signal
+from rapid._member.configuration.values import BASES
 from rapid._member.process.clock import clock
-from rapid._tools.agent.values import BASES
 from rapid.views.hashing import RingKey
 
 DRAINING = {"weight": "0"}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from rapid._tools.agent.sources import print_warning
-from rapid._tools.agent.values import NEXT_PAIR, read_pairs
+from rapid._member.configuration.values import NEXT_PAIR, read_pairs
+from rapid._tools.agent.agent_config import print_warning
 from rapid.errors import MetadataError
 
 

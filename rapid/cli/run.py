@@ -14,13 +14,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from rapid._member.configuration.sources import written_in
 from rapid._member.parsing import duration
 from rapid._tools.agent.address import ADMIN
+from rapid._tools.agent.agent_config import configured
 from rapid._tools.agent.command.shard_list import parse_shards
 from rapid._tools.agent.log_lines import printed_log
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.reports import Report
-from rapid._tools.agent.sources import configured, written_in
 from rapid.cli import agent
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError
 

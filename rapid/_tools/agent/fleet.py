@@ -15,9 +15,9 @@ from types import TracebackType
 from typing import IO, Self
 
 from rapid._base.system.processes import KILL, signal_group, suspend_group
+from rapid._member.configuration.sources import configures
 from rapid._tools.agent.forking import ForkedProcess, ForkServer
 from rapid._tools.agent.reports import Report
-from rapid._tools.agent.sources import configures
 from rapid.errors import RapidError
 
 _ERROR_LINES = 20

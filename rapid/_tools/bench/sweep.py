@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import product
 from typing import Any
 
-from rapid._tools.agent.values import KINDS, field_name, read_setting, suggest
+from rapid._member.configuration.values import KINDS, field_name, read_setting, suggest
 from rapid._tools.bench.embedded.settings import slow_settings
 from rapid.durations import parse_seconds
 from rapid.errors import RapidError, SettingsError

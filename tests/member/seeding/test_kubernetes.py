@@ -23,7 +23,7 @@ import rapid
 from rapid import discovery
 from rapid._member.seeding.kubernetes import api
 from rapid._member.seeding.witness import find_platform, find_risk
-from rapid._tools.agent.sources import configured
+from rapid._tools.agent.agent_config import configured
 
 EXITED = {"terminated": {"exitCode": 1}}
 ME = rapid.Endpoint("10.0.0.1", 7400)

@@ -21,7 +21,8 @@ import yaml
 
 import rapid
 from rapid import Settings
-from rapid._tools.agent.sources import configured, configures
+from rapid._member.configuration.sources import configures
+from rapid._tools.agent.agent_config import configured
 from rapid._tools.bench.checkout import ROOT
 from rapid.cli.agent import configure, given
 from rapid.testing import virtual

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from rapid import TLSError
-from rapid._tools.agent.sources import configured
+from rapid._tools.agent.agent_config import configured
 from rapid._tools.bench.checkout import ROOT
 from rapid.cli import main
 from rapid.cli.agent import configure, given

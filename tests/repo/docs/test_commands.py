@@ -15,7 +15,7 @@ from itertools import pairwise
 import pytest
 
 from rapid import SettingsError, __version__
-from rapid._tools.agent.sources import configured
+from rapid._tools.agent.agent_config import configured
 from rapid.cli import COMMANDS
 from rapid.cli.agent import given
 from tests.support.processes import run_command

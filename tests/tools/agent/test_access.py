@@ -7,9 +7,8 @@ import pytest
 
 from rapid import SettingsError
 from rapid._tools.agent.address import admin_url
-from rapid._tools.agent.agent_config import AgentConfig
+from rapid._tools.agent.agent_config import AgentConfig, configured
 from rapid._tools.agent.service import AgentService
-from rapid._tools.agent.sources import configured
 from rapid.cli.remote import AgentClient, Refused
 from tests.support.waiting import until
 

@@ -25,9 +25,8 @@ from rapid import (
 )
 from rapid._tools.agent.admin import Admin
 from rapid._tools.agent.admin_access import AdminAccess
-from rapid._tools.agent.agent_config import AgentConfig
+from rapid._tools.agent.agent_config import AgentConfig, configured
 from rapid._tools.agent.reports import Report, as_report, now
-from rapid._tools.agent.sources import configured
 from rapid.cli.remote import AgentClient
 from rapid.views.view import Change
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from rapid import MetadataError, Settings, SettingsError
-from rapid._tools.agent.agent_config import AgentConfig
-from rapid._tools.agent.sources import configured, configures, written_in
+from rapid._member.configuration.sources import configures, written_in
+from rapid._tools.agent.agent_config import AgentConfig, configured
 from rapid.cli import agent, run, status
 from tests.support.processes import run_python
 
@@ -280,7 +280,7 @@ def test_a_file_that_is_none(tmp_path: Path) -> None:
 def test_arguments_alone_load_no_library() -> None:
     program = (
         "import sys; import rapid._tools.agent.service, rapid.cli.remote;"
-        "from rapid._tools.agent.sources import configured; configured({'listen': 'a:1'});"
+        "from rapid._tools.agent.agent_config import configured; configured({'listen': 'a:1'});"
         "print(sorted({'pydantic', 'starlette', 'uvicorn', 'grpc'} & set(sys.modules)))"
     )
     environment = {name: value for name, value in os.environ.items() if not configures(name)}

@@ -6,8 +6,7 @@ import os
 import pytest
 
 from rapid import Cluster, Endpoint, EndpointError, Settings, SettingsError, discovery
-from rapid._tools.agent.agent_config import AgentConfig
-from rapid._tools.agent.sources import configured
+from rapid._tools.agent.agent_config import AgentConfig, configured
 from rapid.cli.agent import configure, given
 
 
@@ -270,7 +269,7 @@ def test_a_refusal_names_the_cause(read, arguments, sources, error):
 )
 async def test_a_seed_command_defaults_to_the_own_port(read, arguments, sources):
     found, _ = read("--listen", "a:1", *arguments, **sources)
-    assert await found._seeds()() == [Endpoint("b", 1), Endpoint("c", 2)]
+    assert await found.arguments({})["seeds"]() == [Endpoint("b", 1), Endpoint("c", 2)]
 
 
 @pytest.mark.parametrize("source", ["flag", "variable"])

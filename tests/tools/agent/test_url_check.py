@@ -6,7 +6,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 import rapid
-from rapid._tools.agent.sources import configured
+from rapid._tools.agent.agent_config import configured
 from rapid._tools.agent.targets import scrape_targets
 from tests.support.waiting import until
 

@@ -9,7 +9,7 @@ import pytest
 import rapid
 from rapid import TLS, Cluster, Settings, SettingsError, TLSError, blocking
 from rapid._member.transport import free_port
-from rapid._tools.agent.sources import configured
+from rapid._tools.agent.agent_config import configured
 from tests.support.joining import fail_to_join
 from tests.support.processes import run_python
 

@@ -11,7 +11,7 @@ import pytest
 
 import rapid
 from rapid import SettingsError
-from rapid._tools.agent.sources import configured
+from rapid._tools.agent.agent_config import configured
 from tests.member.transport.authority import replace
 from tests.support.joining import JOIN_TIMEOUTS
 from tests.support.ports import free_endpoints

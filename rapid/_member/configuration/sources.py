@@ -1,20 +1,19 @@
-"""Reads the configuration of an agent from arguments, ``RAPID_*`` variables and a file, in this order."""
+"""Reads the options of a member from arguments, ``RAPID_*`` variables and a file, in this order."""
 
 from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from rapid._base.arguments import report_doubt
+from rapid._member.configuration import values
+from rapid._member.configuration.config import SECRETS, SEEDS, Config, Overrides
+from rapid._member.configuration.values import KINDS, Reader, Verbatim, field_name
 from rapid._member.parsing import decode, trim
-from rapid._tools.agent import values
-from rapid._tools.agent.agent_config import SECRETS, SEEDS, AgentConfig
-from rapid._tools.agent.printable import printable
-from rapid._tools.agent.values import KINDS, Reader, Verbatim, field_name
 from rapid.errors import MetadataError, SettingsError
 
 PREFIX = "RAPID_"
@@ -28,7 +27,7 @@ FILE_LIMIT = 1 << 20
 
 Warn = Callable[[str], None]
 
-_FIELDS = AgentConfig.__dataclass_fields__
+_FIELDS = Config.__dataclass_fields__
 _PATHS = (
     "seed_file",
     "seed_directory",
@@ -79,15 +78,14 @@ class _Entry(NamedTuple):
     source: str
 
 
-def print_warning(text: str) -> None:
-    """Print a warning about the configuration on standard error."""
-    print(f"rapid: warning: {printable(text)}", file=sys.stderr)
+def read_environment(overrides: Overrides) -> dict[str, Any]:
+    """Return the arguments for :meth:`rapid.Cluster.from_environment`."""
+    options = read_options({}, None, lambda text: report_doubt("environment", text))
+    return Config(**options).arguments(overrides)
 
 
-def configured(
-    arguments: Mapping[str, Any], file: str | None = None, warn: Warn = print_warning
-) -> AgentConfig:
-    """Return the configuration from the arguments (by field), the environment and the file.
+def read_options(arguments: Mapping[str, Any], file: str | None, warn: Warn) -> dict[str, Any]:
+    """Return the fields of a :class:`Config` from the arguments (by field), the environment and the file.
 
     Earlier sources take precedence. The fields of a table are merged one by one, but seeds are only taken
     from the first source that has any. An empty variable counts as unset. ``warn`` receives a line for each
@@ -128,8 +126,7 @@ def configured(
     if "tls_ca" in merged:
         for field, _, source in (merged.pop(field) for field in SECRETS if field in merged):
             warn(f"{field} ({source}) is ignored: tls_ca ({merged['tls_ca'].source}) takes precedence")
-    fields: dict[str, Any] = {field: entry.value for field, entry in merged.items()}
-    return AgentConfig(**fields)
+    return {field: entry.value for field, entry in merged.items()}
 
 
 def configures(variable: str) -> bool:
@@ -141,7 +138,7 @@ def configures(variable: str) -> bool:
 def written_in(problem: Exception, arguments: Mapping[str, Any], file: str | None = None) -> str:
     """Return the source of an invalid value: a variable or a file, or "" for an argument.
 
-    ``problem`` is an error from :meth:`AgentConfig.cluster` or :meth:`AgentConfig.admin_at`.
+    ``problem`` is an error from creating the member or its admin endpoint.
     """
     if not isinstance(problem, SettingsError | MetadataError):
         return ""
