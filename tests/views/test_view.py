@@ -308,3 +308,27 @@ def test_a_view_with_rings_is_freed_without_the_garbage_collector() -> None:
 def test_fencing_token_and_hash_ring_can_be_imported_from_the_package() -> None:
     assert rapid.FencingToken is FencingToken
     assert isinstance(view(member(1)).ring(), rapid.HashRing)
+
+
+def test_a_view_has_a_length_and_can_be_iterated():
+    members = member(1), member(2)
+    assert (len(view(*members)), tuple(view(*members))) == (2, members)
+
+
+def test_a_view_without_members_is_true():
+    assert view()
+
+
+def test_the_name_of_a_zone_is_not_taken_for_a_metadata_key():
+    with pytest.raises(rapid.SettingsError, match="pass `where`"):
+        view(member(1, zone="a"), member(2, zone="b")).ring(zone="a")
+
+
+def test_a_zone_key_that_no_member_has_is_reported(monkeypatch):
+    doubts = []
+    monkeypatch.setattr("rapid._base.arguments.doubt_listeners", [lambda field, _: doubts.append(field)])
+    view(member(1)).ring()
+    view(member(1, rack="a"), member(2)).ring(zone="rack", where=lambda one: not one.metadata)
+    assert doubts == []
+    assert len(view(member(1), member(2)).ring(zone="rack").members) == 2
+    assert doubts == ["zone"]
