@@ -77,7 +77,7 @@ class RingFollower(Generic[Key]):
         require_ring("ring", ring)
         before, self._current = self._current, ring
         gained, lost = list[Key](), list[Key]()
-        for key in self._keys():
+        for key in () if not unseen and _assign_alike(before, ring) else self._keys():
             owned, owns = self._owns(before, key), self._owns(ring, key)
             if owns and (unseen or not owned):
                 gained.append(key)
@@ -89,3 +89,8 @@ class RingFollower(Generic[Key]):
         if ring.replicas > 1:
             return any(member.endpoint == self._me for member in ring.owners(key))
         return bool(ring.members) and ring.owner(key).endpoint == self._me
+
+
+def _assign_alike(one: HashRing, other: HashRing) -> bool:
+    is_plain = type(one) is type(other) is HashRing  # a subclass may have rules of its own
+    return is_plain and (one.replicas, one.layout) == (other.replicas, other.layout)

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from rapid import Endpoint, Evicted, Member, NodeId, PlacementError, QuorumLost, View, ViewChange, ViewGap
+from rapid.views.hashing import HashRing
 from rapid.views.ring_changes import RingChange, RingFollower
 
 KEYS = [f"key {n}" for n in range(300)]
@@ -98,3 +99,24 @@ def test_an_empty_ring_tells_an_eviction_from_an_unseen_view() -> None:
         moved(follower, change(1, 1, 2)).before.owner("key")
     with pytest.raises(PlacementError, match="evicted"):
         moved(follower, Evicted("c" * 32, 2, True)).ring.owner("key")
+
+
+def test_a_view_that_moves_no_key_hashes_none() -> None:
+    reads = []
+    follower = RingFollower(ME.endpoint, lambda: reads.append(1) or KEYS, View.ring)
+    first, second = moved(follower, change(1, 1, 2)), moved(follower, change(2, 1, 2))
+    assert (second.gained, second.lost, second.before, len(reads)) == ((), (), first.ring, 1)
+    assert set(moved(follower, ViewGap(view(5, 1, 2), 2)).gained) == mine(1, 2)
+
+
+def test_the_same_members_move_keys_with_other_replicas_or_another_kind_of_ring() -> None:
+    class Mine(HashRing):
+        def owner(self, key):
+            return ME
+
+    members = view(1, 1, 2).members
+    for other in (HashRing(members, replicas=2), Mine(members)):
+        rings = {1: HashRing(members), 2: other}
+        follower = RingFollower(ME.endpoint, KEYS, lambda view, rings=rings: rings[view.version])
+        moved(follower, change(1, 1, 2))
+        assert set(moved(follower, change(2, 1, 2)).gained) == set(KEYS) - mine(1, 2)

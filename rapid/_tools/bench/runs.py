@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -159,47 +159,47 @@ def load(store: Store, only: Container[int] | None = None) -> Iterator[Run]:
         "select id, session, experiment, system, version, nodes, number, options, variant, outcome, problem,"
         " changes, settings, sources, begun, seed from runs order by id"
     )
+    measured, processes, moments = (_index(store, name) for name in ("measurements", "processes", "moments"))
     for record in found:
         key, origin = record["id"], origins[record.pop("session")]
-        if only is not None and key not in only:
-            continue
-        record["measurements"] = dict(store.rows("select name, value from measurements where run = ?", key))
-        yield Run(origin=origin, processes=_processes(store, key), moments=_moments(store, key), **record)
+        if only is None or key in only:
+            record["measurements"] = dict(store.rows(f"select name, value from {measured(key)}"))
+            record["processes"] = _processes(store, processes(key))
+            yield Run(origin=origin, moments=_moments(store, moments(key)), **record)
 
 
-def _processes(store: Store, run: int) -> dict[int, Process]:
+def _index(store: Store, table: str) -> Callable[[int], str]:
+    """Return a function that gives the end of a query for one run's rows in a table.
+
+    The file has no index of the runs, so ``where run = ?`` alone would scan the whole table for each.
+    """
+    found = store.rows(f"select run, min(rowid), max(rowid) from {table} group by run")
+    spans = {run: f"{table}.rowid between {first} and {last}" for run, first, last in found}
+    return lambda run: f"{table} where run = {run} and {spans.get(run, 'false')}"
+
+
+def _processes(store: Store, rows: str) -> dict[int, Process]:
     views: dict[int, list[tuple[float, int]]] = {}
     removals: dict[int, list[tuple[float, str]]] = {}
-    for process, at, size in store.rows(
-        "select process, at, size from views join processes on process = processes.id where run = ?"
-        " order by processes.id, views.rowid",  # by rowid alone, SQLite scans the views of all runs
-        run,
-    ):
+    own = f"where process in (select id from {rows}) order by process, rowid"
+    for process, at, size in store.rows(f"select process, at, size from views {own}"):
         views.setdefault(process, []).append((at, size))
-    for process, at, name in store.rows(
-        "select process, at, removals.name from removals join processes on process = processes.id"
-        " where run = ? order by processes.id, removals.rowid",
-        run,
-    ):
+    for process, at, name in store.rows(f"select process, at, name from removals {own}"):
         removals.setdefault(process, []).append((at, name))
-    found = store.records("select id, name, role, killed from processes where run = ? order by id", run)
     return {
         (key := record.pop("id")): Process(views=views.get(key, []), removals=removals.get(key, []), **record)
-        for record in found
+        for record in store.records(f"select id, name, role, killed from {rows} order by id")
     }
 
 
-def _moments(store: Store, run: int) -> list[Moment]:
-    moments: dict[int, Moment] = {}
-    for record in store.records(
-        "select id, name, at, bytes, packets, busy, own from moments where run = ? order by id", run
-    ):
-        key = record.pop("id")
-        moments[key] = Moment(cpu={}, memory={}, **record)
+def _moments(store: Store, rows: str) -> list[Moment]:
+    moments = {
+        record.pop("id"): Moment(cpu={}, memory={}, **record)
+        for record in store.records(f"select id, name, at, bytes, packets, busy, own from {rows} order by id")
+    }
     for key, process, cpu, rss, pss in store.rows(
-        "select moment, process, user + system, rss, pss from samples join moments on moment = moments.id"
-        " where run = ?",
-        run,
+        "select moment, process, user + system, rss, pss from samples"
+        f" where moment in (select id from {rows})"
     ):
         moments[key].cpu[process] = cpu
         if rss is not None:

@@ -91,13 +91,15 @@ class Recorder:
         return header(self.start, b"content-type").startswith(EVENT_STREAM)
 
     async def _add(self, piece: bytes, *, has_more: bool) -> None:
-        self.body += piece
-        if len(self.body) > self._limit:
+        if len(self.body) + len(piece) > self._limit:
             if not (has_more and await self._try_stream()):
                 raise StateError(
                     f"the response exceeds body_limit={self._limit}: raise it, or mark it with stream="
                 )
-        elif not has_more:
+            await self.send({"type": "http.response.body", "body": piece, "more_body": True})
+            return
+        self.body += piece
+        if not has_more:
             self.is_complete = True
             self._gone.set()
         elif self._has_events and not header(self.start, b"content-length"):

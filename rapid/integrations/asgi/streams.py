@@ -228,7 +228,9 @@ async def _send(tunnel: Tunnel, message: Message) -> bool:
         piece = {**message, "body": body[start : start + WINDOW], "more_body": True}
         if not await tunnel.send(encode_message(piece)):
             return False
-    data = encode_message({**message, "body": body[last:]} if last else message)
+    data = message.get("bytes") or b""
+    if len(data) <= MESSAGE_LIMIT:  # encoding copies it
+        data = encode_message({**message, "body": body[last:]} if last else message)
     if len(data) > MESSAGE_LIMIT:
         raise _TooBigError(f"a forwarded message has {len(data)} bytes, and the limit is {MESSAGE_LIMIT}")
     return await tunnel.send(data)

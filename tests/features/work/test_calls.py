@@ -2,12 +2,14 @@
 
 import asyncio
 import threading
+import tracemalloc
 from collections import defaultdict
 
 import pytest
 
 import rapid
 from rapid import blocking
+from rapid._features.work.calls import SIZE_LIMIT, check_bytes
 from rapid.testing import Network
 
 from .service import SETTINGS, in_virtual_time
@@ -131,3 +133,15 @@ async def test_a_large_payload_arrives_unchanged_as_bytes(lab, size):
     for block in (owner, caller):
         response = await block.call(payload)
         assert (type(response), response) == (bytes, payload)
+
+
+@pytest.mark.parametrize("wrap", [bytearray, lambda size: memoryview(bytes(size)).cast("Q")])
+def test_an_oversized_payload_is_refused_without_a_copy(wrap):
+    payload = wrap(SIZE_LIMIT + 8)
+    tracemalloc.start()
+    try:
+        with pytest.raises(ValueError, match=f"has {SIZE_LIMIT + 8} bytes"):
+            check_bytes("the payload", payload)
+        assert tracemalloc.get_traced_memory()[1] < SIZE_LIMIT / 10
+    finally:
+        tracemalloc.stop()

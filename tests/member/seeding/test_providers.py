@@ -68,6 +68,13 @@ async def test_a_file_that_is_missing_or_broken(tmp_path: Path, content: bytes |
     assert await found.addresses(ME) == at("10.0.0.2")
 
 
+async def test_an_unchanged_file_is_not_parsed_again(tmp_path: Path) -> None:
+    (path := tmp_path / "seeds").write_text("10.0.0.1:7400", encoding="utf-8")
+    provide = discovery.file(path)
+    first = (await provide()).pop()  # a caller may change its list
+    assert (await provide())[0] is first
+
+
 async def test_a_file_that_cannot_be_examined_is_a_failed_look_up(tmp_path: Path) -> None:
     # as in a closed folder, which root could enter
     found, stats = looking(discovery.file(tmp_path / ("long" * 100)))

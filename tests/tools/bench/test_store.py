@@ -54,6 +54,21 @@ def test_further_sessions_are_added_to_a_file(tmp_path: Path) -> None:
         assert len(store.origins()) == 2
 
 
+def test_reading_takes_steps_in_proportion_to_the_runs() -> None:
+    def count_steps(runs: int) -> int:
+        steps = []
+        with Store(Path(":memory:")) as store:
+            session = store.session(ORIGIN)
+            for number in range(runs):
+                bootstrap_of_three(store, session, number=number)
+                store.end(number + 1, OK, measurements={"seconds": 1.0})
+            store._db.set_progress_handler(lambda: steps.append(1), 100)
+            assert all(len(run.processes) == 3 and run.measurements for run in load(store))
+        return len(steps)
+
+    assert count_steps(300) < 11 * count_steps(30)
+
+
 def test_a_file_of_another_format_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "db"
     with sqlite3.connect(file) as db:
