@@ -15,14 +15,17 @@ from rapid._tools.bench.plots import (
     WIDE,
     Plot,
     choose_style,
+    count_medians,
     create_figure,
     find_time,
     mark_label,
+    mark_sizes,
     measure_length,
     name_case,
     render_svg,
     trace_sizes,
 )
+from rapid._tools.bench.published import cite
 from rapid._tools.bench.results import BEGIN, crash
 from rapid._tools.bench.runs import Run
 from rapid._tools.bench.sections import Cell, Section
@@ -69,8 +72,8 @@ def _plot_times(section: Section, cells: list[Cell]) -> Plot:
     _finish(figure, panel, _name_section(section), legend, "members", "seconds until all see all")
     caption = (
         "Bootstrap time by size; lower is better. Points are medians of the successful runs, with a line from"
-        f" minimum to maximum; {section.number_of_runs()} of each, {section.failed()} failed in all."
-    )
+        f" minimum to maximum; {count_medians([cell for cell in section.cells if cell.counted])}."
+    ) + cite(section.conditions.experiment, "time")
     return Plot(render_svg(figure), caption + " Both axes are logarithmic." * is_wide, "time")
 
 
@@ -129,7 +132,7 @@ def plot_removal(cells: Sequence[Cell], name: Callable[[Cell], str] = attrgetter
     title = run.layout.annotate(f"{victims} of {nodes:,} members are {_FAILURES[run.experiment]}")
     _finish(figure, panel, title, legend, "seconds since the failure", "size of each survivor's view")
     caption = "A line for each survivor. Of each series, the successful run with the median time is shown."
-    return Plot(render_svg(figure), caption, "removal")
+    return Plot(render_svg(figure), caption + cite(run.experiment, "views"), "removal")
 
 
 def _choose_median(runs: Sequence[Run]) -> Run:
@@ -162,10 +165,8 @@ def _draw_times(
             panel.plot(cell.nodes * shift, _find_limit(cell), color=style["color"], **_ARROW)
     if any(cell.waits for cell in cells):
         legend["timed out: it takes longer than this"] = panel.plot([], [], color="0.3", **_ARROW)[0]
-    panel.set_xscale("log")
-    panel.set_xticks(sizes, [f"{size:,}" for size in sizes])
+    mark_sizes(panel, sizes)
     panel.set_xlim(sizes[0] / width**0.12, sizes[-1] * width**0.12)
-    panel.minorticks_off()
     return legend
 
 
@@ -209,7 +210,7 @@ def _plot_sizes(section: Section, cells: list[Cell], begin: str) -> Plot:
         f"The sizes that {nodes:,} members saw over time, with a line for each member. Fewer steps mean a"
         " more stable view. It shows one run of each series: the first successful one, or else a failed one."
     )
-    return Plot(render_svg(figure), caption, "steps")
+    return Plot(render_svg(figure), caption + cite(section.conditions.experiment, "views"), "steps")
 
 
 def _name_section(section: Section) -> str:

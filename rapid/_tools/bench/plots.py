@@ -9,9 +9,10 @@ from textwrap import fill
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from rapid._tools.bench.experiments import COLD, NOISE, START
+from rapid._tools.bench.published import cite
 from rapid._tools.bench.results import BEGIN, FAULTS, is_disturbed
 from rapid._tools.bench.runs import Process, Run
-from rapid._tools.bench.sections import Cell, Section, list_caveats
+from rapid._tools.bench.sections import Cell, Section, count_runs, list_caveats
 from rapid._tools.bench.store import OK
 from rapid._tools.bench.tables import find_title
 from rapid._tools.bench.trial import FAULTY
@@ -96,7 +97,9 @@ def _distributions(section: Section, what: str) -> Plot:
     panels[0].set_ylabel("share of the members")
     _finish(figure, section, cells, lines)
     sizes = ", ".join(map(str, real))
-    caption = f"Distribution of the {what}; N = {sizes}; {section.number_of_runs()} of each."
+    runs = count_runs(cells, lambda cell: len(cell.used) + cell.failed)
+    caption = f"Distribution of the {what}; N = {sizes}; {runs}."
+    caption += cite(section.conditions.experiment, "distribution")
     if section.failed():
         caption += " Failed runs are among them: a process that never had that view keeps its curve below 1."
     return Plot(render_svg(figure), " ".join([caption, *list_caveats(cells)]), "distribution")
@@ -123,9 +126,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
             style = choose_style(section, series[0]) | {"marker": MARKERS[number % len(MARKERS)]}
             lines[label] = panel.errorbar(places, middle, [below, above], capsize=3, **style)[0]
         panel.set_title(find_title(name), fontsize="medium")
-        panel.set_xscale("log")
-        panel.set_xticks(sizes, [str(size) for size in sizes])
-        panel.minorticks_off()
+        mark_sizes(panel, sizes)
         highest = max(value for cell in counted for value in cell.column(name))
         panel.set(xlabel="members", xlim=(sizes[0] / width**0.15, sizes[-1] * width**0.15))
         panel.set_ylim(0, 1.08 * highest or 1)
@@ -134,10 +135,25 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
     _finish(figure, section, counted, lines)
     caption = (
         "Medians over the successful runs, with bars from minimum to maximum;"
-        f" N = {', '.join(map(str, sizes))};"
-        f" {section.number_of_runs()} of each, {section.failed()} failed in all."
-    )
+        f" N = {', '.join(map(str, sizes))}; {count_medians(counted)}."
+    ) + cite(section.conditions.experiment, "time")
     return Plot(render_svg(figure), " ".join([caption, *list_caveats(counted)]), "sizes")
+
+
+def count_medians(cells: Sequence[Cell]) -> str:
+    """Return the number of runs behind each median, and that of the failed runs, for captions."""
+    return f"{count_runs(cells, lambda cell: len(cell.used))}; {sum(c.failed for c in cells)} failed in all"
+
+
+def mark_sizes(panel: Axes, sizes: Sequence[int]) -> None:
+    """Put these ascending sizes on a logarithmic axis, with a label for each that has room for one."""
+    labels, room = {sizes[-1]: f"{sizes[-1]:,}"}, 0.04 * len(f"{sizes[-1]:,} ")
+    for size in reversed(sizes[:-1]):
+        if min(labels) / size >= max(2.0, sizes[-1] / sizes[0]) ** room:
+            labels[size] = f"{size:,}"
+    panel.set_xscale("log")
+    panel.set_xticks(sizes, [labels.get(size, "") for size in sizes])
+    panel.minorticks_off()
 
 
 def _finish(figure: Figure, section: Section, cells: Sequence[Cell], lines: Mapping[str, Any]) -> None:
@@ -221,7 +237,8 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
     return Plot(
         render_svg(figure),
         f"The size of each process's view, with a dot for each new view, since the moment '{begin}';"
-        f" N = {shown[0].nodes}; one run of each series, the first successful one.{notes}",
+        f" N = {shown[0].nodes}; one run of each series, the first successful one.{notes}"
+        + cite(experiment, "views"),
         "views",
     )
 
@@ -283,6 +300,7 @@ def _time_axis(panel: Axes, times: list[float]) -> None:
     positive = [time for time in times if time > 0]
     if positive and max(positive) > WIDE * min(positive):
         panel.set_xscale("log")
+        panel.xaxis.set_minor_formatter("")
 
 
 def create_figure(width: float, height: float) -> Figure:

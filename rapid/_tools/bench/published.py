@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from rapid._tools.bench.experiments import START
 from rapid._tools.bench.tables import NOTHING
 
 SYSTEMS = ("Rapid", "Rapid-C", "Memberlist", "ZooKeeper")
@@ -19,6 +20,21 @@ SIZES: Published = {
 }
 VIEWS: Published = {1000: ("1", NOTHING, NOTHING, NOTHING)}
 CRASH: Published = {1000: ("~10 later than Memberlist", NOTHING, NOTHING, NOTHING)}
+_FIGURES = {
+    **{(start, "time"): 5 for start in START},
+    **{(start, "distribution"): 6 for start in START},
+    **{(start, "views"): 7 for start in START},
+    ("crash", "views"): 8,
+    ("flipflop-in", "views"): 9,
+    ("loss-in", "views"): 10,  # its caption says ingress, and the text egress
+    ("loss-out", "views"): 10,
+}
+
+
+def cite(experiment: str, plot: str) -> str:
+    """Return a sentence to append to a caption, if the paper has this plot of the experiment."""
+    number = _FIGURES.get((experiment, plot))
+    return f" It repeats the paper's figure {number}." if number else ""
 
 
 def find_counterpart(system: str) -> int | None:

@@ -20,7 +20,7 @@ from rapid._tools.bench.progress import followed
 from rapid._tools.bench.ratio import METHOD
 from rapid._tools.bench.results import BUSY
 from rapid._tools.bench.runs import load
-from rapid._tools.bench.sections import Section, list_caveats, sections
+from rapid._tools.bench.sections import Section, count_runs, list_caveats, sections
 from rapid._tools.bench.store import Store
 from rapid._tools.bench.summary import INTRODUCTION as _SUMMARY
 from rapid._tools.bench.summary import summary
@@ -223,7 +223,8 @@ def _markdown(
         if (ratios := _ratios(section))[1]:
             yield f"\n{METHOD}\n\n{_markdown_table(*ratios)}"
         # inside an HTML element, a backslash escapes nothing
-        conditions = _escape_line(f"{_list_conditions(section)}; {section.number_of_runs()} of each")
+        runs = count_runs([cell for cell in section.cells if cell.counted], lambda cell: len(cell.counted))
+        conditions = _escape_line(f"{_list_conditions(section)}; {runs}")
         yield f"\n<details><summary>Conditions</summary>{conditions}.</details>"
         if failures := problems(section):
             yield ""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
@@ -174,17 +174,24 @@ class Section:
         """Return the cluster sizes that have runs, ascending."""
         return sorted({cell.nodes for cell in self.cells if cell.counted})
 
-    def number_of_runs(self) -> str:
-        """Return the number of runs of each series and size, for captions."""
-        counts = {len(cell.counted) for cell in self.cells if cell.counted}
-        if not counts:
-            return "no runs"
-        least, most = min(counts), max(counts)
-        return f"{most} run{'s' * (most != 1)}" if least == most else f"{least} to {most} runs"
-
     def failed(self) -> int:
         """Return the number of failed runs."""
         return sum(cell.failed for cell in self.cells)
+
+
+def count_runs(cells: Sequence[Cell], count: Callable[[Cell], int]) -> str:
+    """Return the number of runs of each series and size, for captions."""
+    if len(counts := set(map(count, cells))) <= 1:
+        return f"{max(counts, default=0)} run{'s' * (counts != {1})} of each"
+    series: dict[str, list[Cell]] = {}
+    for cell in cells:
+        series.setdefault(cell.name, []).append(cell)
+    return "runs " + "; ".join(
+        f"of {name}: {count(own[0])}"
+        if len(set(map(count, own))) == 1
+        else f"of {name}: {', '.join(f'{count(cell)} at N = {cell.nodes}' for cell in own)}"
+        for name, own in series.items()
+    )
 
 
 def sections(runs: Iterable[Run], *, compare_commits: bool) -> list[Section]:

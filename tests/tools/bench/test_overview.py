@@ -74,7 +74,7 @@ def test_a_run_prints_its_time_without_any_extra(tmp_path):
     # the agents must not see the secret, which they would refuse
     variables = environment() | {"RAPID_SECRET": "weak"}
     done = run_python("-c", WITHOUT_EXTRAS, *arguments.split(), cwd=tmp_path, env=variables)
-    assert re.search(r"bootstrap +rapid +3 +1 +seconds until all see all +\d", done.stdout)
+    assert re.search(r"bootstrap +rapid-embedded +3 +1 +seconds until all see all +\d", done.stdout)
 
 
 def test_a_separator_of_thousands_is_named(capsys):

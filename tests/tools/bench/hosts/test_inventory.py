@@ -93,3 +93,21 @@ def test_the_limit_counts_listed_hosts_but_no_range_in_a_comment_or_a_value(tmp_
 def test_a_missing_file_is_named(tmp_path):
     with pytest.raises(RapidError, match="cannot read the inventory .*: No such file"):
         read_inventory(tmp_path / "hosts.yml")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("prefix", ["ansible", pytest.param("ansible_ssh", marks=SLOW)])
+def test_templates_are_expanded_before_they_reach_ssh(prefix, tmp_path):
+    (key := tmp_path / "key").touch()
+    values = {"host": "n1.example", "user": "ada", "port": "2222", "private_key_file": str(key)}
+    values = {f"{prefix}_{name}": value for name, value in values.items()}
+    values |= {f"ansible_ssh_{name}": f"-oSetEnv={name}=1" for name in ("args", "common_args", "extra_args")}
+    values["ansible_ssh_executable"] = "/usr/bin/ssh"
+    variables = {name: "{{ my_" + name + " }}" for name in values}
+    variables |= {f"my_{name}": value for name, value in values.items()}
+    variables[f"{prefix}_host_key_checking"] = "{{ 1 < 2 }}"
+    variables["ansible_ssh_unused"] = "{{ undefined }}"  # Ansible expands only what it reads
+    (file := tmp_path / "hosts.json").write_text(json.dumps({"all": {"hosts": {"n1": variables}}}))
+    (login,) = read_inventory(file)
+    assert set(values.values()) <= set(login.ssh)
+    assert "StrictHostKeyChecking=no" not in login.ssh

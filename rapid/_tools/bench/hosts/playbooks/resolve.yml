@@ -13,6 +13,12 @@
     rapid_ssh_options: [host, port, remote_user, private_key_file, ssh_executable, ssh_args, ssh_common_args,
                         ssh_extra_args, host_key_checking]
   tasks:
+    # the config lookup leaves templates in these variables, and a fact takes precedence over the inventory
+    - name: expand the templates
+      ansible.builtin.set_fact: {"{{ item }}": "{{ lookup('ansible.builtin.vars', item) }}"}
+      loop: "{{ query('ansible.builtin.varnames', '^ansible_(ssh_)?host_key_checking$',
+        '^ansible_ssh_(host|port|user|private_key_file|executable|(common_|extra_)?args)$') }}"
+
     - name: resolve the connection
       ansible.builtin.debug:
         msg:

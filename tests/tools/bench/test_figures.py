@@ -1,0 +1,87 @@
+"""The captions and the labels of a report's figures."""
+
+from __future__ import annotations
+
+from itertools import combinations, count
+from pathlib import Path
+
+import pytest
+
+from rapid._tools.bench.answer_plots import plot_answer
+from rapid._tools.bench.plots import plots
+from rapid._tools.bench.runs import load
+from rapid._tools.bench.sections import sections
+from rapid._tools.bench.store import FAILED, OK, Plan, Store
+
+from .fakes import ORIGIN, SETTLE, crash_of_four, moment, process
+
+Figure = pytest.importorskip("matplotlib.figure").Figure
+NUMBERS = count()
+
+
+@pytest.fixture
+def store():
+    with Store(Path(":memory:")) as store:
+        store.session(ORIGIN)
+        yield store
+
+
+def bootstrap(store, system, nodes, first=0.1, last=0.2, *, busy=0.0, outcome=OK):
+    members = [process(n, (10 + first + (last - first) * n / (nodes - 1), nodes)) for n in range(nodes)]
+    cpu = dict.fromkeys(range(nodes), 1.0)
+    moments = [moment("released", 10.0, cpu), moment("formed", 10 + last, cpu, busy=busy)]
+    run = store.begin(1, Plan("bootstrap", system, "1", nodes, next(NUMBERS), SETTLE))
+    store.end(run, outcome, None, members, moments)
+
+
+def draw(store):
+    (section,) = sections(load(store), compare_commits=False)
+    return {plot.name: plot.caption for plot in (*plot_answer(section), *plots(section))}
+
+
+def test_a_caption_counts_the_runs_that_its_figure_shows_of_each_system(store):
+    for nodes in (10, 20):
+        bootstrap(store, "rapid", nodes)
+        bootstrap(store, "rapid", nodes)
+        bootstrap(store, "kinship", nodes)
+    bootstrap(store, "rapid", 10, busy=100.0)
+    bootstrap(store, "kinship", 20, outcome=FAILED)
+    captions = draw(store)
+    for name in ("time", "sizes"):
+        assert "runs of rapid: 2; of kinship: 1" in captions[name]
+    assert "runs of rapid: 2; of kinship: 1 at N = 10, 2 at N = 20" in captions["distribution"]
+
+
+def test_a_caption_names_the_figure_of_the_paper(store):
+    bootstrap(store, "rapid", 10)
+    captions = draw(store)
+    for name, number in {"time": 5, "sizes": 5, "distribution": 6, "steps": 7, "views": 7}.items():
+        assert f"the paper's figure {number}" in captions[name]
+
+
+def test_only_a_repeated_figure_is_named(store):
+    crash_of_four(store, 1, "rapid", 2.0)
+    assert {name for name, text in draw(store).items() if "figure 8" in text} == {"removal", "views"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("sizes", "first", "last"),
+    [((10, 20, 30), 0.012, 0.3), ((10, 25, 27, 28, 29, 30), 0.01, 0.019)],
+)
+def test_no_labels_overlap(store, monkeypatch, sizes, first, last):
+    def save(figure, file, **_):
+        figure.draw_without_rendering()
+        for axis in (axis for panel in figure.axes for axis in (panel.xaxis, panel.yaxis)):
+            ticks = axis._update_ticks()
+            labels.append([tick.label1 for tick in ticks if tick.label1.get_visible()])
+        file.write("<svg")
+
+    labels = []
+    monkeypatch.setattr(Figure, "savefig", save)
+    for nodes in sizes:
+        bootstrap(store, "rapid", nodes, first, last)
+    draw(store)
+    pairs = [pair for row in labels for pair in combinations([one for one in row if one.get_text()], 2)]
+    assert pairs
+    assert not [(a, b) for a, b in pairs if a.get_window_extent().padded(1).overlaps(b.get_window_extent())]
