@@ -46,10 +46,9 @@ class ForeignSeeds:
             return
         missing, seeds, embargo = self._find_missing(), self._context.seeds, self._context.embargo
         self._seeds.intersection_update(missing)
-        total = count_hosts(seeds, ())
         # at a tie, only a cluster that works and has a seed goes on
         loses_ties = embargo.recent or embargo.is_outranked or len(missing) == len(seeds)
-        if total > 1 and 2 * count_hosts([*self._seeds], ()) + loses_ties > total:
+        if self._seeds and 2 * count_hosts([*self._seeds], ()) + loses_ties > count_hosts(seeds, ()):
             self._rivals.restart_embargo(now, FOREIGN_CLUSTER)
 
     def _find_missing(self) -> list[Endpoint]:

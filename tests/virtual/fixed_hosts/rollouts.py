@@ -94,7 +94,7 @@ class Rollout:
 
 def draw(seed):
     rng = Random(seed)
-    seeds, voters = rng.choice((2, 3, 3, 3, 4, 5, 5, 19)), rng.choice((0, 1, 3, 3, 6))
+    seeds, voters = rng.choice((1, 2, 3, 3, 3, 4, 5, 5, 19)), rng.choice((0, 1, 3, 3, 6))
     return Rollout(seed, seeds, voters, rng.choice((0, 0, 2)), of_secret=rng.random() < 0.5)
 
 

@@ -68,6 +68,14 @@ def test_half_of_the_seeds_found_a_cluster_while_the_others_are_down(seeds, of_s
 
 
 @BOTH
+def test_the_only_seed_changes_first(of_secret):
+    rollout = Rollout(0, 1, 4, of_secret=of_secret)
+    rollout.restart([rollout.hosts[0], rollout.hosts[-1]], "new")
+    rollout.run(15)
+    assert rollout.works()
+
+
+@BOTH
 def test_a_first_seed_that_founds_alone_yields_to_the_other_seed(of_secret):
     rollout = Rollout(0, 2, 2, of_secret=of_secret)
     first = rollout.world.hosts[0]
@@ -90,7 +98,7 @@ def test_most_of_a_long_list_changes_at_once(of_secret):
 
 
 @BOTH
-@pytest.mark.parametrize(("seeds", "down"), [(1, 0), (2, 0), (3, 0), (3, 2)])
+@pytest.mark.parametrize(("seeds", "down"), [(2, 0), (3, 0), (3, 2)])
 def test_a_stranger_at_one_seed_stops_no_work(seeds, down, of_secret):
     rollout = Rollout(0, seeds, 3, of_secret=of_secret)
     stranger, *others = sorted(rollout.seeds)
