@@ -87,7 +87,8 @@ class Block(Generic[Key]):
         job, assignment = self._job, self._assignment
         if not job.works:
             return None
-        services.lease.require_one_cluster()
+        if job.exclusive:
+            services.lease.require_one_cluster()
         items = rule = ""
         if isinstance(assignment, Assignment):
             items = fingerprint(tuple(assignment.items)) if job.kind == "shards" else ""
