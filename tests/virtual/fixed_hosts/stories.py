@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from math import inf
 from random import Random
 from typing import NamedTuple
 
@@ -14,6 +15,8 @@ from tests.virtual.fixed_hosts.cases import subsets
 from tests.virtual.fixed_hosts.run import STAGGER, TwoOwners, Work
 
 PARTITION, PAUSE, HEALS_WITHIN = 22.0, 8.0, 40.0
+ELECTION = 0.01
+"""A founder cannot know of a seed that has started this recently, because its port was closed when asked."""
 WORKS, FORCED, COMPLETED = "works", "works when forced, as it says", "works once all hosts run"
 STUCK, MUTE, TWO_OWNERS = "stuck", "holds back work without a reason", "two owners"
 
@@ -86,6 +89,7 @@ class Telling:
             self.world.add(address, seeds=listed, expected=expected, votes=votes, cluster_name="shop")
         self.work = Work(self.world, Random(seed), share=1.0)
         self._down, self._has_founded, self.has_founded_beside_seedless = (), False, False
+        self._started_at = {}
         self.world.subscribe(self._on_event)
 
     @property
@@ -95,6 +99,7 @@ class Telling:
         return last == ("start", 0) and any(step[0] == "cut" for step in before[2:])
 
     def start(self, host):
+        self._started_at[host] = self.world.now
         self.world.start(host)
         self.world.run(STAGGER)
 
@@ -173,7 +178,10 @@ class Telling:
         if isinstance(event, Installed) and event.configuration.version == 1:
             self._has_founded = True
             others = (process.host for process in self.world.live if process.host.endpoint != host)
-            self.has_founded_beside_seedless |= any(not other.seeds for other in others)
+            self.has_founded_beside_seedless |= any(
+                not other.seeds and self._started_at.get(other.endpoint, -inf) < self.world.now - ELECTION
+                for other in others
+            )
 
 
 def judge(story):
