@@ -278,7 +278,7 @@ def test_a_process_may_want_leases_before_it_is_a_member() -> None:
     process.node.start(1.0)
     mine = view(process.node)
     process.node.release(mine.cluster_id, mine.version, 1.0)
-    process.run(6.0)
+    process.run(8.2)
     assert process.events(LeaseRenewed)
 
 

@@ -110,8 +110,8 @@ def test_a_member_that_another_cluster_has_admitted_continues_there():
 
 def test_the_founder_of_a_recent_cluster_holds_again_after_a_restart():
     process = founder(durable=True)
-    assert restarted(process).node._context.embargo.until > 4.0
-    run(process, 5.0)
+    assert restarted(process).node._context.embargo.until > 6.0
+    run(process, 7.0)
     assert restarted(process).node._context.embargo.until < 0.0
 
 

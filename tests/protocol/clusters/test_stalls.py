@@ -47,5 +47,5 @@ def test_a_series_of_longer_calls_needs_a_longer_probe_timeout(runs):
 
 
 def test_one_long_call_needs_a_longer_lease(runs):
-    assert {stall(seed, size, 1, 3.0, repeats=False) for seed, size in runs} == {(False, True)}
+    assert {stall(seed, size, 1, 3.0, repeats=False, lease=2) for seed, size in runs} == {(False, True)}
     assert {stall(seed, size, 1, 3.0, repeats=False, lease=9) for seed, size in runs} == {(False, False)}

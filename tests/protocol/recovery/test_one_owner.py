@@ -37,7 +37,7 @@ class Service:
     def leave(self, members):
         for member in members:
             self.world.leave(member)
-            self.world.run(3.0)
+            self.world.run(5.0)  # a leaver waits until its lease has ended
 
     def expect_the_old_cluster(self, within=40.0):
         world = self.world

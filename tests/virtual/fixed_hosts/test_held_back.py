@@ -83,7 +83,7 @@ async def test_a_long_list_of_other_addresses_does_not_delay_the_work(network):
     for alias, host in zip(replicas.listed, replicas.addresses, strict=True):
         network.balance(alias, [host])
     replicas.launch(replicas.addresses, works=True, bootstrap_expect=3)
-    await network.until(lambda: replicas.owners, 7)
+    await network.until(lambda: replicas.owners, 9.2)  # a new cluster's embargo is 6.6 s
 
 
 @pytest.mark.parametrize("is_silent", [False, True])
