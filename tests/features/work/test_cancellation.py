@@ -349,7 +349,7 @@ async def test_a_swallowed_cancellation_delays_a_hand_off_by_one_lease_at_most(n
 
 
 async def close(closed):
-    for _ in range(3):
+    for _ in range(5):
         await asyncio.sleep(0.1)
     closed.append(True)
 

@@ -10,6 +10,7 @@ from rapid.errors import ConfigurationError
 from rapid.overlay.agreed_values import DELETION, NAMES_LIMIT, TOTAL_LIMIT, VALUE_LIMIT, AgreedValues, Value
 from rapid.overlay.cut import Cut
 from rapid.proto.codec import encode
+from rapid.protocol.recovery.embargo import embargo_time
 from rapid.settings import Settings
 from rapid.simulation import World
 
@@ -175,7 +176,7 @@ def test_a_write_does_not_wait_out_the_fast_round_of_a_silent_voter(silent):
     """Voters grant no leases between their vote and the decision, so a long wait would stop all work."""
     world, members = cluster(3)
     world.call(world.processes_of(members[silent - 1])[-1], lambda node, now: node.use_lease(True, now))
-    world.run(1.0)
+    world.run(embargo_time(world.settings))
     world.crash(members[silent], silent=True)
     value = write(world, members[silent - 1], "a", b"1")
     world.run(0.5)

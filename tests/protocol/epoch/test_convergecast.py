@@ -330,8 +330,13 @@ def test_the_first_coordinator_leaves_time_for_the_flood_before_a_classic_round(
     assert 0 <= prepared - flooded - settings.fast_round_timeout <= settings.coordinator_stagger
 
 
+SHORT_LEASE = 2.0
+"""The default lease can afford the usual wait for votes."""
+
+
 def lease_and_propose(endpoint):
     member = Proband(endpoint)
+    member.context.lease.duration = SHORT_LEASE
     member.context.lease.use(True, 0.0)
     member.receive(1.0, proposals=(removal(member.others[0]),))
     return member
@@ -341,7 +346,7 @@ def lease_and_propose(endpoint):
 def test_while_leases_wait_for_the_decision_stalled_votes_are_flooded_soon(endpoint):
     member = lease_and_propose(endpoint)
     flooded = next(at for at, _, batch in member.run(2.0) if not batch.collected)
-    assert flooded == pytest.approx(1.0 + STALL * Settings.lan().lease)
+    assert flooded == pytest.approx(1.0 + STALL * SHORT_LEASE)
     assert member.context.stats["flood_causes:lease"] == 1
 
 
@@ -373,6 +378,7 @@ def test_while_leases_wait_a_root_that_gets_votes_keeps_its_observers_from_flood
 @pytest.mark.parametrize("leases", [False, True])
 def test_the_root_tells_its_observers_of_a_decision_that_they_would_not_wait_for(leases):
     root = Proband(ROOT)
+    root.context.lease.duration = SHORT_LEASE
     root.context.lease.use(leases, 0.0)
     root.receive(1.0, proposals=(cut := removal(root.others[0]),))
     root.run(1.01)

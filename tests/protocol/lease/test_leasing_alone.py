@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,7 +15,8 @@ from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.keeper import FRESH
 from rapid.protocol.lease.leasing import Leasing
-from rapid.protocol.lease.renewal import MOMENT
+from rapid.protocol.lease.offers import OFFERS
+from rapid.protocol.lease.renewal import KEEPERS, MOMENT
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, Probe
 from rapid.protocol.outputs import LeaseRenewed, Notify, Output, Rejected, Reply, Send
 from tests.protocol.builders import new_context
@@ -267,3 +269,60 @@ def test_a_member_without_work_fetches_one_lease_for_all_neighbours_that_ask() -
     answer = Lease(fetch.to, HERE, 7, fetch.message.number, 0.0, settled=True, installed=True)
     assert holder.hears(replace(answer, number=answer.number + 1), 0.2) == []
     assert [(one.to, one.message.age) for one in holder.hears(answer, 0.2)] == [(at(1), 0.0), (at(9), 0.1)]
+
+
+@pytest.mark.parametrize(("has_claim", "keepers"), [(True, 1), (False, 0)])
+def test_a_member_that_awaits_its_witness_adds_no_keeper(has_claim, keepers) -> None:
+    holder = Holder(5)
+    holder.context.witness = Mock(has_claim=has_claim)
+    holder.request()
+    assert len([one for one in holder.wake() if not one.message.relay]) == keepers
+
+
+def test_a_member_that_the_first_voter_queries_asks_only_the_first_keepers() -> None:
+    holder, asked = Holder(12), set()
+    for _ in range(12):
+        outputs = holder.hears(LeaseQuery(holder.keeper, HERE, 7, 5, LAN.lease), holder.leasing.due)
+        asked |= {one.to for one in outputs if not getattr(one.message, "relay", False)}
+    assert len(asked) == KEEPERS
+
+
+@pytest.mark.parametrize("reason", [None, "no offer", "in the view", "has had a lease", "overdue"])
+def test_the_first_request_waits_for_the_view_with_the_first_offer(reason) -> None:
+    holder = Holder()
+    identity, own = holder.context.identity, holder.context.lease
+    if reason == "has had a lease":
+        holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
+    identity.wanted = replace(identity.member, metadata={"a" if reason == "no offer" else OFFERS: "[]"})
+    if reason == "in the view":
+        identity.member = identity.wanted
+    if reason == "overdue":
+        own.due = LAN.quorum_timeout
+    assert bool(holder.wake()) == (reason is not None)
+
+
+def test_a_member_asks_for_no_lease_beside_members_that_may_follow_other_rules(monkeypatch) -> None:
+    holder = Holder()
+    monkeypatch.setattr("rapid.overlay.levels.LOWEST_LEVEL", holder.view.level + 1)
+    assert holder.wake() == []
+
+
+def test_a_keeper_without_offers_states_the_duration_that_the_last_release_expects() -> None:
+    assert {query.message.duration for query in Holder(keeps=True).wake()} == {2.0}
+
+
+def test_a_keeper_queries_a_silent_joiner_again_when_that_asks_for_its_first_lease() -> None:
+    holder = Holder(keeps=True)
+    joiner, other = holder.context.lease.joined = [one for one in holder.view.endpoints if one != holder.me]
+    holder.context.lease.joined.remove(other)
+    holder.wake()
+    assert holder.hears(LeaseRequest(other, HERE, 7, 5, LAN.lease)) == []
+    [query] = holder.hears(LeaseRequest(joiner, HERE, 7, 5, LAN.lease))
+    assert (query.to, type(query.message)) == (joiner, LeaseQuery)
+
+
+def test_a_neighbour_is_answered_on_its_own_connection() -> None:
+    holder = Holder()
+    holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
+    holder.leasing.receive(LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True), 0.0, "connection")
+    assert [type(one) for one in holder.context.outbox.drain()] == [Reply]
