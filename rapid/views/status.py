@@ -105,8 +105,8 @@ class MemberStatus:
     health_check_differs: tuple[Endpoint, ...] = ()
     """The members that monitor this one and have a ``health_check`` while it has none, or vice versa."""
     tls_warnings: tuple[str, ...] = ()
-    """Human-readable warnings about a possibly weak secret, new files that cannot be used, and the peers
-    whose secret or TLS configuration differs. The member stays ready."""
+    """Human-readable warnings about new files that cannot be used, and the peers whose secret or TLS
+    configuration differs. The member stays ready."""
 
     @property
     def is_ready(self) -> bool:

@@ -349,8 +349,8 @@ class Watchdog:
                 self._lifecycle.tls_differs(peer, found[peer])
             self._logged_mismatches = set(found)
         self.mismatches, warnings = found, [f"{peer}: {reason}" for peer, reason in found.items()]
-        if (credentials := transport.credentials) is not None:
-            warnings += filter(None, [credentials.rejection, *credentials.doubts])
+        if (credentials := transport.credentials) is not None and credentials.rejection:
+            warnings.append(credentials.rejection)
         self.feed.conditions.tls_warnings = tuple(warnings)
 
     def _set_unreachable(self, found: dict[Endpoint, Outage]) -> None:

@@ -143,7 +143,7 @@ async def run(options: argparse.Namespace) -> None:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     history = os.open(options.history, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
     async with (
-        rapid.Cluster(options.listen, seeds=options.seed, bootstrap_expect=1) as cluster,
+        rapid.Cluster(options.listen, seeds=options.seed, bootstrap_expect=1, tls=False) as cluster,
         rapid.locks(cluster)
         if options.file
         else rapid.shards(cluster, SHARDS, even=True, **functions) as block,

@@ -97,8 +97,8 @@ async def test_both_sides_print_that_their_tls_differs(status, monkeypatch, odd)
 
 
 @pytest.mark.slow
-async def test_a_doubtful_secret_is_rotated_beside_tcp_probes(status, monkeypatch, tmp_path):
-    old, new = "donotusethisdefaultvalueinrealdeployments", secrets.token_hex(32)
+async def test_a_secret_is_rotated_beside_tcp_probes(status, monkeypatch, tmp_path):
+    old, new = secrets.token_hex(32), secrets.token_hex(32)
 
     def write(name, text):
         (tmp_path / "next").write_text(text)
@@ -114,16 +114,16 @@ async def test_a_doubtful_secret_is_rotated_beside_tcp_probes(status, monkeypatc
         write("a", new[:9])
         found = await read_findings(status, a.endpoint, "--patience", 0.1)
         assert found["certificates_rejected"]["suspects"] == [str(a.endpoint)]
-        assert (len(a.status.tls_warnings), old in str(found)) == (2, False)
-        for step in re.findall(r"'(.*?)'", found["doubtful_secret"]["remedy"]):
+        assert (len(a.status.tls_warnings), old in str(found)) == (1, False)
+        for step in (f"{old} {new}", f"{new} {old}", new):
             for name in "ab":
-                write(name, step.replace("OLD", old).replace("NEW", new))
+                write(name, step)
                 found = await read_findings(status, a.endpoint)
-                assert set(found) <= {"doubtful_secret"}
+                assert not found
             monkeypatch.setenv("RAPID_SECRET", f"{new} {old}")
         assert (found, a.status.tls_warnings) == ({}, ())
         printed = {event for event, _ in lines if re.search("secret|certificate", event)}
-        assert printed == {"a secret is doubtful", "certificates rejected"}
+        assert printed == {"certificates rejected"}
 
 
 async def test_services_share_a_directory(status, tmp_path):

@@ -6,7 +6,7 @@ import codecs
 import logging
 import os
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from math import inf
@@ -149,15 +149,10 @@ class TLS:
           ``change-me-to-a-long-random-value-in-production``. The check measures the value's length, but
           counts each separate word as only one character, and each repetition or sequence such as ``abcd`` as
           two. This reduced length must be at least 20.
+        - English words that are run together, or a sequence of neighbouring keys on a keyboard.
         - A path, a URL, or a reference that your platform has not resolved, such as ``arn:aws:...``.
         - Text that contains anything other than printable ASCII, or that begins with ``RAPID_SECRET=``.
-
-        The following values are **accepted with a warning**:
-
-        - English words that are run together, or a sequence of neighbouring keys on a keyboard.
-        - The raw bytes of a text file that is not plain ASCII, if you pass them to ``from_secret``. They are
-          used as one binary secret, which differs from the secret that ``from_secret_file`` reads from the
-          same file.
+        - The raw bytes of a text file that is not plain ASCII. Use :meth:`from_secret_file`.
 
         The library ignores spaces and quotation marks around a secret. A ``#`` after a separator begins a
         comment.
@@ -177,8 +172,7 @@ class TLS:
         Raises:
             TLSError: A secret is weak or empty.
         """
-        values = [secret, *also_accepted]
-        return _from_secrets("secret", shared.parse_secrets("secret", values), values=values)
+        return _from_secrets("secret", shared.parse_secrets("secret", [secret, *also_accepted]))
 
     @staticmethod
     def from_secret_file(path: str | os.PathLike[str]) -> TLS:
@@ -233,11 +227,10 @@ class Material:
         key: The private key.
         names: The host names and addresses in the certificate.
         validity: The field, the start and the end (Unix times) of each certificate that can expire.
-        doubts: Warnings about the secrets from which all this is derived.
         stale_at: The Unix time at which the same files may give other material.
     """
 
-    __slots__ = ("ca", "certificate", "doubts", "key", "names", "stale_at", "validity")
+    __slots__ = ("ca", "certificate", "key", "names", "stale_at", "validity")
 
     def __init__(
         self,
@@ -246,17 +239,16 @@ class Material:
         key: bytes,
         names: frozenset[Name],
         validity: tuple[tuple[str, float, float], ...] = (),
-        doubts: tuple[str, ...] = (),
         stale_at: float = inf,
     ) -> None:
         self.ca, self.certificate, self.key = ca, certificate, key
-        self.names, self.validity, self.doubts, self.stale_at = names, validity, doubts, stale_at
+        self.names, self.validity, self.stale_at = names, validity, stale_at
 
     def __getstate__(self) -> list[Any]:
-        return [self.ca, self.certificate, self.key, self.names, self.validity, self.doubts]
+        return [self.ca, self.certificate, self.key, self.names, self.validity]
 
     def __setstate__(self, state: list[Any]) -> None:
-        Material.__init__(self, *state)
+        Material.__init__(self, *state[:5])  # some releases pickled warnings as a sixth item
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
@@ -277,24 +269,15 @@ class SecretTLS(TLS):
 
 
 def _from_secrets(
-    field: str,
-    secrets: list[bytes],
-    file: str | None = None,
-    fingerprint: Fingerprint = None,
-    values: Sequence[object] = (),
+    field: str, secrets: list[bytes], file: str | None = None, fingerprint: Fingerprint = None
 ) -> SecretTLS:
-    doubts = shared.list_doubts(secrets, values)
-    for doubt in doubts:
-        log.report(logging.WARNING, "a secret is doubtful", reason=f"{file or field}: {doubt}")
     derived = f"<derived from {file or 'a secret'}>"
     return SecretTLS(
         ca=derived,
         certificate=derived,
         key=derived,
         server_name=shared.SERVER_NAME,
-        material=Material(
-            *shared.derive_certificates(field, secrets), frozenset([shared.SERVER_NAME]), doubts=doubts
-        ),
+        material=Material(*shared.derive_certificates(field, secrets), frozenset([shared.SERVER_NAME])),
         file=file,
         fingerprint=fingerprint,
     )

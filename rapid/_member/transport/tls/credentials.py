@@ -54,11 +54,6 @@ class Credentials:
         self.rejection: str | None = None
         """Why the changed files on disk were rejected; None while the files on disk are in use."""
 
-    @property
-    def doubts(self) -> tuple[str, ...]:
-        """Warnings about the shared TLS secrets in use, for example that one does not look random."""
-        return self._newest.doubts
-
     def require_host(self, host: str) -> None:
         """Require, now and at each reload, that the certificate names this host, which peers will verify."""
         with self._lock:

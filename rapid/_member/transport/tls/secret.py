@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from rapid._member.parsing import decode, trim
-from rapid._member.transport.tls.secret_strength import MIN_LENGTH, find_doubt, find_weakness, is_reference
+from rapid._member.transport.tls.secret_strength import find_pattern, find_weakness, is_reference
 from rapid.errors import TLSError
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
         which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
         if is_reference(secret.decode("latin-1")):
             raise TLSError(field, f"{which} is a path or an unresolved reference, not a secret; {ADVICE}")
-        if weakness := find_weakness(secret):
+        if weakness := find_weakness(secret) or find_pattern(secret):
             separators = " (commas, spaces and line breaks separate secrets)" * (len(secrets) > len(values))
             raise TLSError(field, f"{which} is too weak{separators}: {weakness}; {ADVICE}")
     secrets = list(dict.fromkeys(secrets))
@@ -53,23 +53,6 @@ def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
             field, f"got {len(secrets)} secrets, but the limit is {SECRETS_LIMIT}; remove the old ones"
         )
     return secrets
-
-
-def list_doubts(secrets: Sequence[bytes], values: Sequence[object]) -> tuple[str, ...]:
-    """Return warnings about accepted secrets, and about the values that they were parsed from."""
-    if any(map(_is_misread_file, values)):
-        return (
-            "bytes read from a text file are used unchanged, so they give a different secret than the file"
-            " does; use TLS.from_secret_file() on all members",
-        )
-    doubts = []
-    for number, secret in enumerate(secrets, 1):
-        which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
-        if doubt := find_doubt(secret):
-            doubts.append(f"{which} looks like {doubt}; {ADVICE}")
-        elif secret.isascii() and b"," in secret[MIN_LENGTH:-MIN_LENGTH]:
-            doubts.append(f"{which} is read as one password with commas; separate two by a space")
-    return tuple(doubts)
 
 
 def read_secrets(field: str, path: str) -> list[bytes]:
@@ -167,6 +150,8 @@ def _split(field: str, value: object) -> list[bytes]:
     if isinstance(value, bytes | bytearray):
         text = bytes(value).removeprefix(codecs.BOM_UTF8)
         if not re.fullmatch(rb"[ -~\t\r\n]*", text):
+            if _is_text_file(bytes(value)):  # members that read the same file would derive another key
+                raise TLSError(field, "got the bytes of a text file; use TLS.from_secret_file()")
             return [bytes(value)]
         value = text.decode()
     if isinstance(value, os.PathLike):
@@ -213,7 +198,7 @@ def _read_password(token: str) -> str | None:
     ):
         return None
     readings = (token.strip(f"{_WRAPPING},"), _unquote(token), token)
-    return next((one for one in readings if _is_strong(one) and not find_doubt(one.encode())), None)
+    return next((one for one in readings if _is_strong(one) and not find_pattern(one.encode())), None)
 
 
 def _unquote(token: str) -> str:
@@ -228,12 +213,10 @@ def _is_strong(word: str) -> bool:
     return word.isascii() and find_weakness(word.encode()) is None
 
 
-def _is_misread_file(value: object) -> bool:
-    """Return whether ``value`` is bytes that give other secrets than a file with the same contents would."""
-    if not isinstance(value, bytes | bytearray):
-        return False
+def _is_text_file(value: bytes) -> bool:
+    """Return whether the bytes would be valid as the contents of a file with secrets."""
     try:
-        return parse_secrets("", [decode(bytes(value))]) != parse_secrets("", [value])
+        return bool(parse_secrets("", [decode(value)]))
     except (TLSError, ValueError):
         return False
 

@@ -34,7 +34,7 @@ def is_reference(text: str) -> bool:
 def find_weakness(secret: bytes) -> str | None:
     """Return why a secret is too weak to accept, or None.
 
-    A stricter rule stops running clusters, so a rule that can misjudge belongs in :func:`find_doubt`.
+    It also decides how a list is split, and so the keys. A new rule belongs in :func:`find_pattern`.
     """
     if len(secret) < MIN_LENGTH:
         return f"it is shorter than {MIN_LENGTH} characters"
@@ -49,18 +49,18 @@ def find_weakness(secret: bytes) -> str | None:
     return None
 
 
-def find_doubt(secret: bytes) -> str | None:
-    """Return a description of a secret that does not look random, such as "joined words"; else None."""
+def find_pattern(secret: bytes) -> str | None:
+    """Return why a secret that is long enough was typed and not generated, or None."""
     text = secret.decode("latin-1")
     if re.fullmatch(r"(?i)[0-9a-f-]+", text):  # most pairs of these letters are English
         return None
     pairs = ["".join(pair) for pair in pairwise(text.lower())]
     if sum(pair in _KEYS or pair[::-1] in _KEYS for pair in pairs) >= 0.7 * len(pairs):
-        return "neighbouring keys of a keyboard"
+        return "it consists of neighbouring keys of a keyboard"
     words = re.findall(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])", text)
     english = [a + b in _ENGLISH for word in words for a, b in pairwise(word.lower())]
     # words before a random part do no harm
     has_random_part = len(pairs) - sum(english) >= MIN_LENGTH - 4
     if sum(english) >= max(17, 0.72 * len(english)) and not has_random_part:
-        return "joined words"
+        return "it consists of joined words"
     return None

@@ -19,7 +19,7 @@ from structlog.testing import capture_logs
 from rapid import TLS, Cluster, Settings, SettingsError, TLSError
 from rapid._member.transport.tls import Material, load
 from rapid._member.transport.tls.credentials import Credentials
-from rapid._member.transport.tls.secret import list_doubts, parse_secrets
+from rapid._member.transport.tls.secret import parse_secrets
 from tests.support.joining import fail_to_join
 from tests.support.library_loop import on_library_loop
 from tests.support.processes import run_command, run_python
@@ -247,7 +247,6 @@ def test_random_passwords_are_accepted_whole_and_can_be_rotated():
         )
         [secret] = parse_secrets("secret", [password])
         assert secret.decode() in password
-        assert not list_doubts([secret], [password])
         if not password.startswith(("#", ",#")):  # beside another secret, that is a comment
             assert parse_secrets("secret", [f"{OLD}\n{password}"]) == [OLD.encode(), secret]
 
@@ -266,16 +265,23 @@ def test_a_mistake_in_a_list_is_not_taken_for_a_password(text):
         "donotusethisdefaultvalueinrealdeployments",
         "AnotherLongPassphraseOfTheStagingShop42",
         "mnbvcxzlkjhgfdsapoiuytrewq0987654321",
-        f"{NEW[:20]}!{NEW[20:]},{OLD[:20]}?,{OLD[20:40]}!{OLD[40:]}",
-        f"# cl\u00e9\n{OLD}\n".encode(),
     ],
 )
-def test_a_doubtful_secret_is_used_as_it_is_with_a_warning(value):
-    assert parse_secrets("secret", [value]) == [value if isinstance(value, bytes) else value.encode()]
-    with capture_logs() as logs:
-        assert len(load(TLS.from_secret(value)).doubts) == 1
-    assert [entry["event"] for entry in logs] == ["a secret is doubtful"]
-    assert str(value)[5:20] not in str(logs)
+def test_a_typed_secret_is_refused(value):
+    with pytest.raises(TLSError, match="too weak: it consists of .*openssl rand") as caught:
+        TLS.from_secret(value)
+    assert value[5:20] not in str(caught.value)
+
+
+@pytest.mark.parametrize("value", [f"# cl\u00e9\n{OLD}\n".encode(), f"{OLD}\r\n".encode("utf-16")])
+def test_the_bytes_of_a_text_file_give_no_other_key_than_the_file(value):
+    with pytest.raises(TLSError, match="from_secret_file"):
+        TLS.from_secret(value)
+
+
+def test_a_long_password_with_commas_is_one_secret():
+    password = f"{NEW[:20]}!{NEW[20:]},{OLD[:20]}?,{OLD[20:40]}!{OLD[40:]}"
+    assert parse_secrets("secret", [password]) == [password.encode()]
 
 
 @pytest.mark.parametrize(
@@ -296,11 +302,16 @@ def test_a_reference_is_no_secret(tmp_path, value):
         assert value[3:14] not in str(caught.value)
 
 
-def test_no_dictionary_shows_the_key_and_pickles_of_0_4_load():
+def test_no_dictionary_shows_the_key():
     tls = TLS.from_secret(OLD)
     assert "PRIVATE KEY" not in repr([tls, asdict(tls), astuple(tls), load(tls)])
-    (material := Material.__new__(Material)).__setstate__([b"ca", b"certificate", b"key", frozenset(), ()])
-    assert (material.key, material.doubts) == (b"key", ())
+
+
+@pytest.mark.parametrize("warnings", [[], [("the secret looks like joined words",)]])
+def test_pickles_with_and_without_warnings_load(warnings):
+    material = Material.__new__(Material)
+    material.__setstate__([b"ca", b"certificate", b"key", frozenset(), (), *warnings])
+    assert (material.key, material.stale_at) == (b"key", float("inf"))
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl")
