@@ -134,9 +134,6 @@ def test_every_named_port_exists(manifest: list[Resource], container: Resource) 
 def test_the_agent_accepts_the_arguments_and_uses_tls(
     pod: Resource, container: Resource, tmp_path: Path
 ) -> None:
-    pytest.importorskip(
-        "cryptography", reason="the package cryptography, which makes certificates, is missing"
-    )
     mount = container["volumeMounts"][0]
     (volume,) = pod["spec"]["volumes"]
     assert (mount["name"], mount["readOnly"]) == (volume["name"], True)

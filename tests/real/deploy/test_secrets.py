@@ -5,6 +5,7 @@ import os
 import re
 import runpy
 import secrets
+from unittest.mock import AsyncMock
 
 import pytest
 import yaml
@@ -44,7 +45,6 @@ UNUSABLE = ["", "\n", "$RAPID_SECRET", "${RAPID_SECRET}", "$(RAPID_SECRET)", "$(
 
 @pytest.fixture(autouse=True)
 def no_variables(monkeypatch):
-    pytest.importorskip("cryptography")
     for name in [name for name in os.environ if name.startswith("RAPID_")]:
         monkeypatch.delenv(name)
 
@@ -119,11 +119,13 @@ def test_the_agent_of_the_image_refuses_an_empty_or_unexpanded_secret(monkeypatc
 @pytest.mark.parametrize(("program", "entry"), [("web.py", "create_member"), ("replica.py", "main")])
 async def test_the_programs_of_the_image_need_a_secret(monkeypatch, program, entry, value):
     variables = {"POD_IP": "127.0.0.1", "CLUSTER_NAME": "shop", "SELECTOR": "a=b", "REPLICAS": "localhost"}
-    for name, text in variables.items():
+    for name, text in (variables | {"WITNESS_WAIT": "14"}).items():
         monkeypatch.setenv(name, text)
     if value is not None:
         monkeypatch.setenv("RAPID_SECRET", value)
     monkeypatch.setattr("rapid.discovery.kubernetes", lambda *_, **__: list)
+    # a pod's address is not on loopback
+    monkeypatch.setattr("rapid._member.transport.transport.try_bind", AsyncMock(return_value=["10.0.0.7"]))
     with pytest.raises(TLSError, match="RAPID_SECRET"):
         await runpy.run_path(str(DEPLOY / "kubernetes" / program))[entry]()
 

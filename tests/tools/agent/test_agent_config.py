@@ -69,9 +69,6 @@ def test_the_admin_endpoint_is_off_unless_asked_for() -> None:
 
 
 def test_all_that_tls_takes_can_be_said(tmp_path: Path) -> None:
-    pytest.importorskip(
-        "cryptography", reason="the package cryptography, which makes certificates, is missing"
-    )
     assert {f"tls_{field.name}" for field in dataclasses.fields(TLS)} == {
         field.name for field in dataclasses.fields(AgentConfig) if field.name.startswith("tls_")
     }

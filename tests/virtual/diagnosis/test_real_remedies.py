@@ -74,11 +74,12 @@ async def test_both_sides_print_that_their_tls_differs(status, monkeypatch, odd)
     old, new = secrets.token_hex(32), secrets.token_hex(32)
     listed = {"another secret": [new], "no TLS": [], "a skipped step": [new, old]}[odd]
     tls, seeds = TLS.from_secret(old), [f"127.0.0.1:{free_port()}" for _ in range(2)]
+    other = TLS.from_secret(*listed) if listed else False
     monkeypatch.setenv("RAPID_SECRET", f"{old} {new}")
     async with AsyncExitStack() as stack:
         lines = stack.enter_context(printed_lines())
-        b = await start(stack, seeds[1], seeds=seeds[::-1], tls=tls)
-        a = await start(stack, seeds[0], seeds=seeds, tls=TLS.from_secret(*listed) if listed else None)
+        b = await start(stack, seeds[1], seeds=seeds[::-1], tls=tls, bootstrap_expect=1)
+        a = await start(stack, seeds[0], seeds=seeds, tls=other, bootstrap_expect=1)
         await until(lambda: a.status.tls_warnings and b.status.tls_warnings)
 
         def list_peers():

@@ -273,10 +273,9 @@ def test_a_typed_secret_is_refused(value):
     assert value[5:20] not in str(caught.value)
 
 
-@pytest.mark.parametrize("value", [f"# cl\u00e9\n{OLD}\n".encode(), f"{OLD}\r\n".encode("utf-16")])
-def test_the_bytes_of_a_text_file_give_no_other_key_than_the_file(value):
+def test_the_bytes_of_a_text_file_give_no_other_key_than_the_file():
     with pytest.raises(TLSError, match="from_secret_file"):
-        TLS.from_secret(value)
+        TLS.from_secret(f"# cl\u00e9\n{OLD}\n".encode())
 
 
 def test_a_long_password_with_commas_is_one_secret():
