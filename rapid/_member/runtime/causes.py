@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
+from rapid._member.transport.handshake import CLOSED, CLOSED_UNEXPLAINED, is_tls_mismatch
 from rapid._member.transport.reachability import Outage, Refusal
-from rapid._member.transport.tls.handshake import CLOSED, CLOSED_UNEXPLAINED, is_tls_mismatch
 from rapid.overlay.member import Endpoint
 from rapid.protocol.frozen_texts import find_required_setting
 from rapid.protocol.reasons import Cause, Reason, combine, get_causes

@@ -34,8 +34,8 @@ from rapid._member.seeding.advertise import AUTO, detect_address
 from rapid._member.seeding.own_host import Listener
 from rapid._member.seeding.seeds import Directory, Discovery, Reuse, choose_reuse_time, lookup_timeout
 from rapid._member.seeding.witness import WitnessedDiscovery, Witnessing
+from rapid._member.transport.handshake import is_tls_mismatch
 from rapid._member.transport.outbound_stream import is_exhaustion
-from rapid._member.transport.tls.handshake import is_tls_mismatch
 from rapid._member.transport.transport import Transport
 from rapid.errors import StateError, StateFileError
 from rapid.overlay.configuration import Configuration

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from rapid._base.log import log
-from rapid._member.transport.tls.handshake import CLOSED, REFUSED, is_tls_mismatch
+from rapid._member.transport.handshake import CLOSED, REFUSED, is_tls_mismatch
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
 from rapid.protocol.frozen_texts import REASONS

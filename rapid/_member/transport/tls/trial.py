@@ -12,7 +12,7 @@ from contextvars import Context
 
 from rapid._base.concurrency.green import find_subprocess
 from rapid._base.system.processes import find_python
-from rapid._member.transport.tls.handshake import is_misnamed
+from rapid._member.transport.handshake import is_misnamed
 
 TIMEOUT = 20.0
 """Seconds that the child process may take. gRPC's own timeout is longer, so slowness is not a rejection."""

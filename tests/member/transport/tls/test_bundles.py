@@ -17,9 +17,9 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid._member.transport import resolver
+from rapid._member.transport.handshake import handshake_problem, is_tls_mismatch
 from rapid._member.transport.tls import certificates
 from rapid._member.transport.tls.credentials import DAY, Credentials
-from rapid._member.transport.tls.handshake import handshake_problem, is_tls_mismatch
 from tests.member.transport.test_transport import peer
 from tests.support.library_loop import on_library_loop
 from tests.support.waiting import until

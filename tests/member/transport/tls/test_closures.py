@@ -8,7 +8,7 @@ import pytest
 
 from rapid import Endpoint
 from rapid._member.transport import transport
-from rapid._member.transport.tls.handshake import CLOSED, is_tls_mismatch
+from rapid._member.transport.handshake import CLOSED, is_tls_mismatch
 from tests.member.transport.test_transport import peer
 from tests.support.library_loop import on_library_loop
 from tests.support.waiting import until

@@ -105,3 +105,10 @@ def test_a_command_that_is_told_to_use_tls_needs_a_secret(monkeypatch):
     monkeypatch.setenv("RAPID_TLS", "true")
     with pytest.raises(SettingsError, match="needs a secret"):
         configured({}).create_tls()
+
+
+def test_a_member_without_tls_imports_none_of_it():
+    program = f"import sys, rapid.blocking\nwith rapid.blocking.Cluster({HERE!r}): print(*sys.modules)"
+    loaded = set(run_python("-c", program).stdout.split())
+    assert "grpc" in loaded
+    assert not loaded & {"cryptography", "rapid._member.transport.tls"}

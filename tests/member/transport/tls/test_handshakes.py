@@ -6,7 +6,7 @@ import grpc
 import pytest
 
 from rapid import TLS, Endpoint
-from rapid._member.transport.tls.handshake import handshake_problem
+from rapid._member.transport.handshake import handshake_problem
 from rapid.errors import BindError
 from rapid.protocol.messages import Restarted
 from tests.member.transport.authority import CertificateAuthority
