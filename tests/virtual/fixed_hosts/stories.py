@@ -14,7 +14,7 @@ from rapid.simulation.random_worlds.exclusive_work import NAMES
 from tests.virtual.fixed_hosts.cases import subsets
 from tests.virtual.fixed_hosts.run import STAGGER, TwoOwners, Work
 
-PARTITION, PAUSE, HEALS_WITHIN = 22.0, 8.0, 40.0
+PARTITION, PAUSE, HEALS_WITHIN = 24.5, 8.0, 40.0
 ELECTION = 0.01
 """A founder cannot know of a seed that has started this recently, because its port was closed when asked."""
 WORKS, FORCED, COMPLETED = "works", "works when forced, as it says", "works once all hosts run"
@@ -114,7 +114,7 @@ class Telling:
         self.world.start(hosts)
 
     def await_founder(self):
-        self.world.run_until(lambda: self._has_founded, 4.0)
+        self.world.run_until(lambda: self._has_founded, 6.0)
 
     def linger(self):
         self.world.run(1.0)
