@@ -14,7 +14,7 @@ from tests.virtual.fixed_hosts.run import TwoOwners, Work
 
 SEED, WORKER, REPLICA, CLIENT = "S", "w", "r", "c"
 """A listed voter, a listed non-voter, an unlisted voter with the same options, and one without the option."""
-PARTITION, HEALS_WITHIN = 16.0, 60.0
+PARTITION, HEALS_WITHIN = 18.5, 60.0
 
 
 class Start(NamedTuple):
