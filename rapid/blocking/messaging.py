@@ -62,7 +62,6 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
 
     def __exit__(self, *exception: Any) -> None:
         """Send what was published, and wait for the handlers. Nothing happens in a forked child."""
-        self._messages._has_raised = bool(exception and exception[0])  # the thread exits it normally
         self._block.__exit__(*exception)
 
     @property

@@ -33,9 +33,10 @@ class ThreadBlock:
 
     def __init__(self, of: cluster.Cluster, terms: AbstractAsyncContextManager[object]) -> None:
         from rapid._features.work.loop_block import LoopBlock
+        from rapid._member.runtime.services.stop import Stop
 
         self._services = services_of(of)
-        self._block = LoopBlock(terms)
+        self._block = LoopBlock(terms, lambda most: services_of(of).shared(Stop).find_budget().limit(most))
 
     def __enter__(self) -> Self:
         self._services.require_same_process()
@@ -92,7 +93,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         drain: Takes the same arguments as ``run``, and is called before ``run`` is told to stop.
         save: ``save() -> bytes`` returns the state for the next owner.
         restore: ``restore(state)`` runs before ``run`` and any call.
-        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets the same time again.
+        handoff_timeout: Seconds for the last calls, for ``drain`` and for ``save``, each.
         move_after: The number of failures in a row after which the work moves to another member.
         hung_after: As for :class:`rapid.shards`. It watches the thread of the context, not the functions.
         move_when_hung: Whether the work moves to other members after such a hang.
@@ -197,7 +198,7 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
             only after ``drain`` returns. The ``stop`` event of ``drain`` is set after ``handoff_timeout``.
         save: ``save(shard) -> bytes`` returns the state for the next owner.
         restore: ``restore(shard, state)`` runs before ``run`` and any call.
-        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets the same time again.
+        handoff_timeout: Seconds for each of the last calls, ``drain`` and ``save``.
         retry: Seconds before ``run`` is retried after an exception. The delay doubles with each failure, up
             to 32 times this value. With None there is no retry: all shards stop, and the context raises the
             exception on exit.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from concurrent.futures import Future
 from contextlib import ExitStack
 from contextvars import copy_context
 from math import inf
@@ -13,18 +14,19 @@ from typing import TYPE_CHECKING, Any, Self
 from rapid._base.arguments import require_whole
 from rapid._base.callables import require_function
 from rapid._base.concurrency.calling import attempt
+from rapid._base.concurrency.futures import submit
 from rapid._base.concurrency.tasks import is_cancelled
 from rapid._base.isolation import isolate
 from rapid._base.log import log
 from rapid._base.values import named_in
 from rapid._features.messaging.exchange import Exchange
-from rapid._features.messaging.grace import Grace
 from rapid._features.messaging.inbox import Inbox
 from rapid._features.messaging.ledger import Ledger
 from rapid._features.messaging.watch import Watch
 from rapid._features.work.calls import check_bytes
 from rapid._member.runtime.services import services_of
 from rapid._member.runtime.services.loop_watch import LoopWatch
+from rapid._member.runtime.services.stop import POLL, Stop
 from rapid.cluster import Cluster
 from rapid.durations import Duration, to_seconds
 from rapid.errors import (
@@ -50,7 +52,7 @@ ERROR_LIMIT = 1000
 GREETING_TIMEOUT = 1.0
 """Seconds that entering waits for a member that does not answer."""
 EXIT_TIMEOUT = 2.0
-"""Seconds that the exit waits for listeners that make no progress, and again for its own handlers."""
+"""Seconds that the exit waits for listeners that make no progress, and for cancelled handlers."""
 WARNING_INTERVAL = 10.0
 """The minimum time in seconds between two warnings of one kind. The counters still count every event."""
 
@@ -106,10 +108,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     messages.
 
     **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
-    Exiting sends the remaining messages, and gives up on a listener that makes no progress for 2 s. Running
-    handlers then get 2 s to finish, but a normal exit lets a call run until its timeout, or until it is 10 s
-    old. A member's exits within 20 s, such as those of nested contexts, share one such wait. End a long poll
-    yourself before the exit, or it delays the leave by up to 10 s.
+    Exiting refuses new calls, sends the remaining messages, and gives up on a listener that makes no progress
+    for 2 s. Running handlers get 3.2 s, except those whose caller is out of the view, and are then cancelled.
+    Nested contexts share ``settings.stop_timeout`` for these waits, so flush a large backlog first.
 
     One sender's messages may share a task, so a late cancellation of that task fails the message that is then
     running.
@@ -158,14 +159,13 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._missed = missed
         self._queue_limit = queue_limit
         self._entered = self._open = self._has_stopped = False
-        self._has_raised = False
-        """Whether the body of the blocking context around this one has raised an exception."""
         self._is_usable = asyncio.Event()
         """Set when entering ends. Until then a handler could not use the name that ``as`` binds."""
         self._following: asyncio.Task[None] | None = None
         self._tasks: dict[asyncio.Task[Any], None] = {}
-        self._calls: dict[asyncio.Task[Any], float] = {}
-        """The handlers of calls, and when each began."""
+        self._calls: dict[asyncio.Task[Any], Member] = {}
+        """The handlers of calls, and their callers."""
+        self._stop_serving: Callable[[], None] = lambda: None
         self._warned: dict[str, float] = {}
 
     def __repr__(self) -> str:
@@ -177,6 +177,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         services, service = self._services, f"publish:{self._name}"
         services.require_member()
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
+        self._refusing: asyncio.Future[None] = self._loop.create_future()
+        self._budget = (stop := services.shared(Stop)).find_budget(enters=True)
         me = Member(self._cluster.endpoint, self._cluster.node_id)
         self._inbox = Inbox(
             me, self._queue_limit, self._deliver, self._report_gap, self._spawn, self._is_stopped
@@ -192,7 +194,10 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             watch = Watch(services, alarms := f"alarm:{self._name}", self._exchange, self._inbox)
             if self._handle is not None:
                 stack.callback(services.calls.serve(alarms, watch.answer))
-                stack.callback(services.calls.serve(f"ask:{self._name}", self._answer))
+                self._stop_serving = services.calls.serve(f"ask:{self._name}", self._answer)
+                stack.callback(self._refuse_calls)
+                stop.finishers[self._finish_at_sigterm] = None
+                stack.callback(stop.finishers.pop, self._finish_at_sigterm)
             stack.callback((changes := self._cluster.changes()).close)
             stack.callback(self._exchange.stop)
             stack.callback(LoopWatch(services, f"messages {self._name!r}").stop)
@@ -214,20 +219,34 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._open = False
         if kind is GeneratorExit or not self._services.is_mine:  # nothing can be awaited
             return
+        self._budget.begin_exit()
+        self._refuse_calls()
         try:
-            await self._exchange.finish(EXIT_TIMEOUT)
-            timeouts = self._services.calls.list_timeouts(f"ask:{self._name}")
+            await self._exchange.finish(lambda: self._budget.limit(EXIT_TIMEOUT))
             self._served.close()  # first, so that no new handler starts while those that run may finish
-            deadline = (now := self._loop.time()) + EXIT_TIMEOUT
-            for call, began in self._calls.copy().items() if kind is None and not self._has_raised else ():
-                if not self._services.closed:
-                    end = min(self._services.shared(Grace).find_end(began, now), now + timeouts.get(call, 0))
-                    await asyncio.wait([call], timeout=max(0.0, end - self._loop.time()))
-            while (running := [*self._inbox.tasks, *self._calls]) and self._loop.time() < deadline:
-                if (await asyncio.wait(running, timeout=deadline - self._loop.time()))[1]:
-                    break
+            await self._finish_handlers(self._budget.limit(self._budget.call_time))
         finally:
-            await self._stop()
+            await self._stop(self._budget.limit(EXIT_TIMEOUT))
+            self._budget.end_exit()
+
+    def _refuse_calls(self) -> None:
+        self._stop_serving()
+        if not self._refusing.done():
+            self._refusing.set_result(None)
+
+    def _finish_at_sigterm(self) -> Future[None]:
+        return submit(self._finish_handlers(self._budget.call_time), self._loop)
+
+    async def _finish_handlers(self, seconds: float) -> None:
+        """Wait for the handlers of messages, and of the calls whose callers can still get an answer."""
+        self._refuse_calls()
+        deadline = self._loop.time() + seconds
+        while (left := deadline - self._loop.time()) > 0:
+            view = () if self._services.closed else self._cluster.view
+            running = [*self._inbox.tasks, *(call for call, caller in self._calls.items() if caller in view)]
+            if not running:
+                return
+            await asyncio.wait(running, timeout=min(left, POLL))
 
     @property
     def members(self) -> tuple[Member, ...]:
@@ -373,13 +392,13 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         """Return whether the context has ended, or a shutdown has cancelled all tasks of its loop."""
         return self._has_stopped or (self._following is not None and is_cancelled(self._following))
 
-    async def _stop(self) -> None:
+    async def _stop(self, seconds: float = EXIT_TIMEOUT) -> None:
         self._open, self._has_stopped = False, True
         self._served.close()
         if tasks := [*self._tasks, *self._calls]:
             for task in tasks:
                 task.cancel()
-            await asyncio.wait(tasks, timeout=EXIT_TIMEOUT)
+            await asyncio.wait(tasks, timeout=seconds)
 
     async def _follow(self, changes: Changes) -> None:
         try:
@@ -409,10 +428,14 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             raise NotExecuted(f"{at} is not in its view")
         if meant not in (_ANY_PROCESS, self._cluster.node_id):
             raise NotExecuted("another process has that address now")
+        while self._budget.defers_calls and at != self._cluster.endpoint:
+            await asyncio.wait([self._refusing], timeout=POLL)
+            if self._refusing.done():
+                raise NotExecuted("that member is stopping")
         task = asyncio.current_task()
         assert task is not None, "each request has a task"
         assert self._handle is not None, "only a block with a handler takes calls"
-        self._calls[task] = self._loop.time()
+        self._calls[task] = sender
         try:
             await self._is_usable.wait()
             with isolate():

@@ -200,8 +200,8 @@ class Exchange:
         self._confirm()
         return await self._until(lambda: self._confirmed() >= end, seconds)
 
-    async def finish(self, grace: float) -> None:
-        """Send the remaining messages, and wait until they are confirmed or progress stops for ``grace``."""
+    async def finish(self, grace: Callable[[], float]) -> None:
+        """Send the remaining messages, and wait until they are confirmed or stall for ``grace()`` seconds."""
         self._closing = True
         self._send_all()
 
@@ -213,7 +213,7 @@ class Exchange:
         def differs(before: object) -> bool:
             return unfinished() != before
 
-        while (left := unfinished()) and await self._until(partial(differs, left), grace):
+        while (left := unfinished()) and await self._until(partial(differs, left), grace()):
             pass
 
     def stop(self) -> None:

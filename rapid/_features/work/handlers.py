@@ -61,6 +61,8 @@ class Handlers(Generic[Key]):
 
     async def _answer(self, sender: Endpoint, data: Payload) -> bytes:
         block, request = self._block, Request.decode(data)
+        if block.budget.defers_calls and request.origin is None and sender != block.services.endpoint:
+            return NOT_READY  # the caller tries again, here or at the next owner
 
         def is_decided() -> bool:
             is_current = block.view is None or block.view.version >= request.version
@@ -72,7 +74,7 @@ class Handlers(Generic[Key]):
                 return NOT_READY
         origin = request.origin or Origin(block.token.version)
         with isolate():
-            return await self._run_handler(term, request.payload, origin)
+            return await self._run_handler(term, request.payload, origin, sender)
 
     def _find_term(self, request: Request) -> Term[Key] | None:
         """Return the term (this member's ownership of the item) that can serve a request now, if any."""
@@ -84,12 +86,12 @@ class Handlers(Generic[Key]):
             return term
         return None
 
-    async def _run_handler(self, term: Term[Key], payload: bytes, origin: Origin) -> bytes:
+    async def _run_handler(self, term: Term[Key], payload: bytes, origin: Origin, sender: Endpoint) -> bytes:
         task, handle = asyncio.current_task(), self._block.job.handle
         assert task is not None, "each request has a task"
         assert handle is not None, "only a block with a handler takes calls"
         term.tasks[task] = False
-        term.calls[task] = origin
+        term.calls[task], term.callers[task] = origin, sender
         try:
             response = await term.call(handle, payload, term.token, origin=origin)
             return b"".join((RESULT, check_bytes("the response", response)))  # it copies without the GIL
@@ -99,4 +101,4 @@ class Handlers(Generic[Key]):
             self._reporter.handler_failed(term.item, error)
             return RAISED + f"{type(error).__name__}: {error}"[:ERROR_LIMIT].encode(errors="replace")
         finally:
-            del term.calls[task], term.tasks[task]
+            del term.calls[task], term.callers[task], term.tasks[task]

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic
 
 from rapid._features.work.calls import check_bytes
 from rapid._member.process.clock import clock
+from rapid._member.runtime.services.stop import POLL
 from rapid.errors import LeaseLost
 from rapid.views.hashing import Key
 
@@ -28,20 +29,21 @@ class HandOff(Generic[Key]):
         self._transfers = transfers
 
     async def run(self, term: Term[Key], deadline: float) -> None:
-        """Hand off one item. Its running calls and ``drain`` must finish by the deadline."""
+        """Hand off one item. Its running calls must finish by the deadline; ``drain`` has its own time."""
         job = self._block.job
         if term.started and term.restored:
-            drained = await self._finish_calls(term, deadline)
-            if drained and job.drain is not None and (job.handle is not None or not term.returned):
+            if not await self._finish_calls(term, deadline, hurries=job.hurries_calls):
+                self._reporter.drain_cut(term.item, timed_out=clock() >= deadline, calls=True)
+                term.cancel(term.calls)
+            if term.started and job.drain is not None and (job.handle is not None or not term.returned):
                 term.draining = True
                 draining = term.spawn(self._drain(term, job.drain))
                 if job.outlasts_moves and self._block.stays:
                     await self._wait_while_staying(term, draining)
-                    deadline = clock() + job.handoff_timeout
+                deadline = clock() + job.handoff_timeout
                 drained = await self._wait(term, [draining], deadline)
-                drained = drained and await self._finish_calls(term, deadline)
-            if not drained:
-                self._reporter.drain_cut(term.item, timed_out=clock() >= deadline)
+                if not (drained and await self._finish_calls(term, deadline)):
+                    self._reporter.drain_cut(term.item, timed_out=clock() >= deadline)
         term.interrupt()
         if tasks := term.unfinished():
             await asyncio.wait(tasks)
@@ -61,12 +63,22 @@ class HandOff(Generic[Key]):
         while block.stays and not task.done() and (end := term.lease_end() - block.margin) > clock():
             await block.changed.until(lambda: task.done() or not block.stays, end)
 
-    async def _finish_calls(self, term: Term[Key], deadline: float) -> bool:
-        """Wait for an item's running calls, and new nested ones; return whether all finished in time."""
-        while term.calls:
-            if not await self._wait(term, tuple(term.calls), deadline):
+    async def _finish_calls(self, term: Term[Key], deadline: float, *, hurries: bool = False) -> bool:
+        """Wait for an item's running calls, and new nested ones; return whether all finished in time.
+
+        An exit waits only for callers in the view, and if it ``hurries``, only within its budget.
+        """
+        block, began = self._block, clock()
+        while calls := [call for call in term.calls if not term.tasks[call]]:
+            end = min(deadline, term.lease_end() - block.margin)
+            if hurries:
+                end = min(end, max(began, block.exit_began) + block.budget.call_time, block.exit_deadline)
+            view = block.services.require_view()
+            is_wanted = block.exit_began == inf or any(term.callers[call] in view for call in calls)
+            if not is_wanted or (left := end - clock()) <= 0:
                 return False
-        return True
+            await asyncio.wait(calls, timeout=min(left, POLL))
+        return term.started
 
     async def _wait(self, term: Term[Key], tasks: Collection[asyncio.Task[Any]], deadline: float) -> bool:
         """Wait for tasks, and return whether all finished, uncancelled, within the deadline and the lease."""

@@ -23,8 +23,6 @@ ABANDON_AFTER = 30.0
 
 They come on top of the time for which the member may keep the item or the lock.
 """
-SUCCESSOR_GRACE = 1.0
-"""Seconds for which an exiting owner with no successor keeps saved state, in case one is just entering."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,7 +39,8 @@ class Job(Generic[Key]):
     lease: float
     handoff_timeout: float
     successor_timeout: float | None
-    successor_grace: float = SUCCESSOR_GRACE
+    hurries_calls: bool = False
+    """Whether an exit gives the last calls only their share of ``stop_timeout``."""
     cancel_tasks: bool
     retry: float | None
     move_after: int | None
@@ -123,20 +122,15 @@ class Job(Generic[Key]):
     def handoff(self) -> float:
         """Seconds for which a member may keep an item after a view has moved it to another member.
 
-        They cover draining and saving, plus a reserve of one lease duration with its clock drift. The
+        They cover the last calls, ``drain`` and ``save``, plus a reserve of one lease with its drift. The
         application's functions cannot use the reserve: a hand-off needs it to stay safe if further views
         follow. See H in docs/internals/ownership.md.
         """
         if not self.stateful and self.drain is None:
             return 0.0
         saving = 0.0 if self.save is None else self.handoff_timeout + (self.successor_timeout or 0.0)
-        return round(self.handoff_timeout + saving + at_least(self.lease), 3)
-
-    def wait_for_successor(self, *, others_stay: bool) -> float:
-        """Return the seconds for which saved state is kept while no other member has entered the context."""
-        if self.successor_timeout is not None:
-            return self.successor_timeout
-        return min(self.successor_grace, self.handoff_timeout) if others_stay else 0.0
+        calls = self.handoff_timeout if self.handle is not None and self.drain is not None else 0.0
+        return round(calls + self.handoff_timeout + saving + at_least(self.lease), 3)
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name!r}" if self.name else f"the unnamed {self.kind}"

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
+from threading import current_thread
 from typing import Any
 
 from rapid._base.concurrency.futures import create_future, submit
@@ -13,6 +14,7 @@ from rapid._base.concurrency.threads import run_loop, start_thread
 from rapid._base.concurrency.waiting import Event, wait_for_all, wait_for_result
 from rapid._base.log import log
 from rapid._features.work.origin import create_call_context
+from rapid._member.runtime.services.stop import entering_thread
 from rapid.errors import NotExecuted, OutcomeUnknown, StateError
 
 CLOSE_TIMEOUT = 1.0
@@ -22,8 +24,10 @@ CLOSE_TIMEOUT = 1.0
 class LoopBlock:
     """Keeps an async context manager entered on its own thread, from :meth:`enter` to :meth:`exit`."""
 
-    def __init__(self, block: AbstractAsyncContextManager[object]) -> None:
-        self._block = block
+    def __init__(
+        self, block: AbstractAsyncContextManager[object], limit: Callable[[float], float] = float
+    ) -> None:
+        self._block, self._limit = block, limit  # it shortens a wait to the time that the exit has left
         self._end: tuple[asyncio.AbstractEventLoop, asyncio.Event] | None = None
         """The context's event loop, and the event that makes the context exit."""
         self._began = False
@@ -40,7 +44,7 @@ class LoopBlock:
         """
         if self._began:
             raise StateError("this context can be entered only once; create a new one")
-        self._began = True
+        self._began, self._caller = True, current_thread()
         try:
             try:
                 start_thread(self._run, "rapid block", inherits=True)
@@ -105,6 +109,7 @@ class LoopBlock:
 
     async def _stay_in_block(self) -> None:
         loop, failure = asyncio.get_running_loop(), None
+        entering_thread.set(self._caller)
         try:
             async with self._block:
                 end = asyncio.Event()
@@ -115,7 +120,7 @@ class LoopBlock:
             failure = error
             raise
         finally:
-            loop.call_later(CLOSE_TIMEOUT, self._finish, failure)
+            loop.call_later(self._limit(CLOSE_TIMEOUT) if self._end else CLOSE_TIMEOUT, self._finish, failure)
 
     def _finish(self, error: BaseException | None) -> None:
         if self._ended.done():

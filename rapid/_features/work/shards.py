@@ -11,7 +11,7 @@ from rapid._base.arguments import require_bool, require_whole
 from rapid._base.callables import as_async, require_function
 from rapid._features.work.assignment import Assignment, ByRing, fingerprint, sort_items
 from rapid._features.work.block import Block, read_lease
-from rapid._features.work.job import SUCCESSOR_GRACE, Job, choose_handoff_timeout
+from rapid._features.work.job import Job, choose_handoff_timeout
 from rapid._features.work.placed_changes import Place
 from rapid._features.work.signatures import require_work
 from rapid.cluster import Cluster
@@ -65,9 +65,9 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         restore: ``async def restore(shard, state: bytes | None)`` runs before ``run`` and any call. The state
             comes from the immediately preceding owner's ``save``, or is None. **The state is not durable**:
             after a crash it is None.
-        handoff_timeout: Seconds that a moving shard has for its last calls and ``drain``, before they are
-            cancelled. ``save`` and the transfer of the state then get the same time. The default is 10 s, or
-            ``settings.lease`` if that is longer.
+        handoff_timeout: Seconds for a moving shard's last calls, for its ``drain``, and for ``save`` with the
+            transfer, each. The default is 10 s, or ``settings.lease`` if that is longer. With the default, an
+            exit gives the calls only their share of ``settings.stop_timeout``, 3.2 s.
         retry: Seconds before ``run``, ``restore`` or the placement function is retried after an exception.
             The pause doubles with each failure, up to 32 times this value. With None, the exception cancels
             the context and is raised from it.
@@ -78,8 +78,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         move_when_hung: Whether a hang also moves the shards to other members. The code that blocks the loop
             cannot be cancelled, so it may overlap with the next owner.
         successor_timeout: Seconds for which the last owner of a shard keeps its saved state, waiting for
-            another member to enter the context. By default the owner waits 1 s, and only if other members
-            stay in the cluster.
+            another member to enter the context. By default the owner waits only if other members stay, or its
+            seeds are a directory: for ``handoff_timeout``, but at an exit within ``settings.stop_timeout``.
         cancel_tasks: Whether the tasks that your functions have started end with the shard, including tasks
             that their timers create later. With False, only the tasks that they await are cancelled, and the
             others run beside the next owner; see :class:`Lease`.
@@ -89,9 +89,6 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         StateError: The context is entered before the member has started, a second time, or at the same time
             as another context with the same name.
     """
-
-    _successor_grace = SUCCESSOR_GRACE
-    """Without ``successor_timeout``, the seconds that saved state waits while other members stay."""
 
     def __init__(
         self,
@@ -126,7 +123,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             lease=lease,
             handoff_timeout=choose_handoff_timeout(handoff_timeout, lease),
             successor_timeout=to_seconds("successor_timeout", successor_timeout),
-            successor_grace=self._successor_grace,
+            hurries_calls=handoff_timeout is None,
             cancel_tasks=cancel_tasks,
             retry=to_seconds("retry", retry),
             move_after=move_after,

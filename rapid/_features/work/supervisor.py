@@ -201,12 +201,19 @@ class Supervisor(Generic[Key]):
         """Cancel the running functions, including ``drain``. ``save`` continues while the lease lasts."""
 
         def interrupt() -> None:
-            self.state.is_exit_overdue = True
+            self.state.is_exit_overdue, self.state.exit_deadline = True, -inf
+            self.state.changed.fire()
             for term in (*self._terms.values(), *self._ending):
                 if term.started:
                     term.interrupt()
 
         self.state.call_soon(interrupt)
+
+    def report_lost_state(self, reason: str) -> None:
+        """Log that the items' state ends here."""
+        for term in (*self._terms.copy().values(), *self._ending.copy()):
+            if term.has_state:
+                self._reporter.state_lost(term.item, reason)
 
     def running(self) -> list[Term[Key]]:
         """Return the terms of the items whose work is running, including items that are being handed off."""
@@ -432,7 +439,9 @@ class Supervisor(Generic[Key]):
 
     def _begin_retiring(self, hurry: bool = False) -> None:
         if not self._retiring.done():
-            settings = self.state.services.settings
+            state, settings = self.state, self.state.services.settings
+            state.exit_began, state.exit_deadline = state.clock(), state.budget.begin_exit()
+            state.changed.fire()
             waits_long = self._job.save is not None or not hurry
             self._retiring.set_result(settings.leave_timeout if waits_long else settings.exit_timeout / 2)
 
@@ -453,12 +462,10 @@ class Supervisor(Generic[Key]):
                 await state.changed.until(lambda: not self._ending, limit + state.margin)
             elif moved:
                 # a departure right now would make the next owners wait for one more view
-                deadline = clock() + GOES_ON * self._client.durations.held
+                deadline = min(clock() + GOES_ON * self._client.durations.held, state.exit_deadline)
                 await state.changed.until(lambda: state.renewal and state.renewal.settled, deadline)
         except asyncio.CancelledError:
-            for term in (*self._terms.values(), *self._ending):
-                if term.has_state:
-                    self._reporter.state_lost(term.item, _CANCELLED)
+            self.report_lost_state(_CANCELLED)
             raise
         finally:
             await self._shut_down(following)
@@ -538,6 +545,7 @@ class Supervisor(Generic[Key]):
             self._client.give_up(self, self.state.last_owned)
         self._reporter.stop()
         self._client.unregister_block(self)
+        self.state.budget.end_exit()
         self.ended.set_result(None)
 
     def _set_retired(self) -> None:

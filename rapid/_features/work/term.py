@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Self
@@ -73,6 +73,7 @@ class Term(Generic[Key]):
         """The tasks that run or await the application's functions. True means: do not cancel it (again)."""
         self.calls: dict[Task, Origin] = {}
         """The tasks that are running ``handle``, each with the origin of its chain of calls."""
+        self.callers: dict[Task, Endpoint] = {}
         self.heir: tuple[View, Endpoint | None] | None = None
         """The view that moved the item away, and the item's owner in it; None if views were skipped."""
         self.source: object = None
@@ -222,9 +223,7 @@ class Term(Generic[Key]):
             guard.stop(repeats_at_deadline=True)  # a hand-off would wait for the whole extension
             if guard.has_tasks:  # gather() ends before its tasks do
                 self.tasks[self.spawn(_wait_for_all(guard.expect_work))] = True
-        for task in [task for task, cancelled in self.tasks.items() if not cancelled]:
-            self.tasks[task] = True
-            task.cancel()
+        self.cancel(self.tasks)
         if block.job.exclusive:
             # after a long stop of the process, each function ends with the next step that it would take
             return self.lease.remaining or block.margin
@@ -233,6 +232,12 @@ class Term(Generic[Key]):
             check = partial(block.loop.call_soon, self._check_grace, tuple(self.tasks))
             self._overdue = block.loop.call_later(block.job.grace, check)
         return block.job.grace
+
+    def cancel(self, tasks: Iterable[Task]) -> None:
+        """Cancel those of the item's tasks that were not cancelled before."""
+        for task in [task for task in tasks if not self.tasks[task]]:
+            self.tasks[task] = True
+            task.cancel()
 
     def lapse(self) -> None:
         """Interrupt the work because its lease is ending. The next renewal resumes the term."""

@@ -4,7 +4,7 @@ import asyncio
 import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 import pytest
 
@@ -77,12 +77,10 @@ async def test_a_handler_is_told_that_its_context_exits(network, method, seconds
         peers.publish(b"")
 
 
-@pytest.mark.parametrize(
-    ("work", "ending", "takes"),
-    [(3, "normal", 3), (9, "normal", 9), (60, "normal", 10), (60, "late", 2), (9, "error", 2)],
-)
+@pytest.mark.parametrize("ending", ["normal", "error"])
+@pytest.mark.parametrize(("work", "takes"), [(3, 3), (60, 3.2)])
 @virtual
-async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(network, work, ending, takes):
+async def test_an_exit_finishes_calls_of_three_seconds(network, work, ending, takes):
     (caller, stopping), running = await network.start(2), asyncio.Event()
 
     async def handle(sender, payload):
@@ -94,7 +92,6 @@ async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(net
             async with rapid.messages(stopping, "topic", handle):
                 call = asyncio.create_task(peers.call(stopping.me, b"done"))
                 await running.wait()
-                await asyncio.sleep(15 if ending == "late" else 0)
                 began = network.now
                 if ending == "error":
                     raise LookupError
@@ -105,13 +102,14 @@ async def test_a_normal_exit_finishes_the_calls_within_their_default_timeout(net
 
 
 @pytest.mark.parametrize("error", [None, LookupError, KeyboardInterrupt, SystemExit])
-def test_only_a_normal_exit_on_a_thread_waits_for_calls(monkeypatch, error):
-    monkeypatch.setattr("rapid._features.messaging.block.EXIT_TIMEOUT", 0.05)
-    running, ended = threading.Event(), threading.Event()
+def test_each_exit_on_a_thread_waits_for_calls(error):
+    running = threading.Event()
 
     def handle(sender, payload):
         running.set()
-        ended.wait(9 if error else 0.5)
+        with suppress(rapid.NotExecuted):
+            while payload:  # until the exit refuses new calls
+                peers.call(stopping.endpoint, b"")
         return payload
 
     with (
@@ -126,58 +124,11 @@ def test_only_a_normal_exit_on_a_thread_waits_for_calls(monkeypatch, error):
             assert running.wait(30)
             if error:
                 raise error
-        ended.set()
-        assert isinstance(call.exception(), rapid.OutcomeUnknown) if error else call.result() == b"done"
+        assert call.result() == b"done"
 
 
-@pytest.mark.parametrize("is_local", [False, True])
-@pytest.mark.parametrize(("seconds", "takes"), [(0.5, 2), (5, 4), (60, 9), (None, 9)])
-@virtual
-async def test_an_exit_does_not_wait_longer_than_the_caller(network, seconds, takes, is_local):
-    (caller, stopping), running = await network.start(2), asyncio.Event()
-
-    async def hang(sender, payload):
-        running.set()
-        await asyncio.Event().wait()
-
-    async with rapid.messages(caller, "topic") as peers:
-        async with rapid.messages(stopping, "topic", hang) as own:
-            call = asyncio.create_task((own if is_local else peers).call(stopping.me, b"", seconds))
-            await running.wait()
-            await asyncio.sleep(1)
-            began = network.now
-        assert network.now - began == pytest.approx(takes, abs=0.1)
-        with pytest.raises(rapid.OutcomeUnknown):
-            await call
-
-
-@pytest.mark.parametrize(("seconds", "takes"), [(1, 2 + 2 + 2), (60, 10 + 2 + 2)])
-@virtual
-async def test_nested_contexts_share_one_wait_for_their_calls(network, seconds, takes):
-    (caller, stopping), polled = await network.start(2), set()
-
-    async def hang(sender, payload):
-        polled.add(payload)
-        await asyncio.Event().wait()
-
-    async def poll(topic):
-        async with rapid.messages(caller, topic) as peers:
-            while True:
-                with suppress(rapid.CallError, TimeoutError):
-                    await asyncio.wait_for(peers.call(stopping.me, topic.encode(), seconds), 1)
-                await asyncio.sleep(0.1)
-
-    polls = [asyncio.create_task(poll(topic)) for topic in "abc"]
-    for _ in range(2):  # a later exit gets the whole time again
-        async with (
-            rapid.messages(stopping, "a", hang),
-            rapid.messages(stopping, "b", hang),
-            rapid.messages(stopping, "c", hang),
-        ):
-            polled.clear()
-            await network.until(lambda: len(polled) == 3)
-            began = network.now
-        assert network.now - began == pytest.approx(takes, abs=1.2)
-        await asyncio.sleep(30)
-    for task in polls:
-        task.cancel()
+def test_the_contexts_of_one_thread_share_a_budget():
+    with blocking.Cluster("127.0.0.1:0") as member, ExitStack() as stack, ThreadPoolExecutor() as pool:
+        outer, inner = (stack.enter_context(blocking.messages(member, name)) for name in "ab")
+        other = pool.submit(stack.enter_context, blocking.messages(member, "c")).result()
+        assert outer._messages._budget is inner._messages._budget is not other._messages._budget

@@ -4,7 +4,6 @@ contracts.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
@@ -36,9 +35,6 @@ class Calls(Protocol):
 
         ``describe(payload)`` names a request's addressee in warnings. It runs on the library's thread.
         """
-
-    def list_timeouts(self, service: str) -> dict[asyncio.Task[Any], float]:
-        """Return the seconds until each running handler's caller gives up, while the service is offered."""
 
     async def request(
         self,

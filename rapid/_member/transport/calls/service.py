@@ -145,12 +145,6 @@ class Service:
         to, age = self.describe(old[0].payload), now - old[0].arrived_at
         return f"{len(running)} calls may keep others out, and the oldest, to {to}, has run for {age:.0f} s"
 
-    def list_timeouts(self) -> dict[asyncio.Task[Any], float]:
-        """Return the seconds until each running handler's caller gives up. Thread-safe."""
-        now, running = self._now(), self._tasks.copy()
-        # a request may wait half of its timeout for its handler
-        return {task: 2 * one.deadline - one.arrived_at - now for task, one in running.items()}
-
     def dispatch(self, sender: Endpoint, payload: Payload, max_wait: float, reply: Reply) -> None:
         """Run the handler for an admitted request, and call ``reply`` once with the outcome. Thread-safe.
 
