@@ -1,4 +1,4 @@
-"""Ends a join when the server that hosts the member is told to stop, or is about to give up on it."""
+"""Ends a join, or begins a stop, when the server that hosts the member is told to stop or gives up."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager, nullcontext
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
 from types import FrameType
 
+from rapid._member.runtime.services import services_of
+from rapid._member.runtime.services.stop import Stop
 from rapid.errors import JoinError
 
 JOIN_LIMIT = 25.0
@@ -35,20 +37,40 @@ def exit_if_cancelled() -> Iterator[None]:
         raise
 
 
+@contextmanager
+def _observe(number: signal.Signals, observer: Callable[[signal.Signals], None]) -> Iterator[None]:
+    """Call ``observer`` after the signal's handler. A signal without a handler keeps its default effect."""
+    handler = signal.getsignal(number)
+    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def handle(_: int, frame: FrameType | None) -> None:
+        handler(int(number), frame)
+        observer(number)
+
+    vars(handle)["__self__"] = getattr(handler, "__self__", None)  # sse-starlette finds the server there
+    signal.signal(number, handle)
+    try:
+        yield
+    finally:
+        if signal.getsignal(number) is handle:
+            signal.signal(number, handler)
+
+
+def note_sigterm(cluster: object) -> AbstractContextManager[None]:
+    """Begin the member's stop budget at SIGTERM: the server first waits for its own requests."""
+    stop = services_of(cluster).shared(Stop)
+    return _observe(signal.SIGTERM, lambda _: setattr(stop, "asked_at", min(stop.asked_at, stop.clock())))
+
+
 @asynccontextmanager
 async def abort_on_signal() -> AsyncIterator[None]:
     """Cancel the body of the ``async with`` at SIGTERM or SIGINT, and raise :class:`JoinError`.
 
-    An ASGI server notes these signals, but acts on them only after the application has started. The server's
-    handlers are still called. Signals without a handler keep their default effect.
+    An ASGI server notes these signals, but acts on them only after the application has started.
     """
     loop, limit = asyncio.get_running_loop(), asyncio.timeout(JOIN_LIMIT if _is_gunicorn("gasgi") else None)
-    on_main_thread = threading.current_thread() is threading.main_thread()
-    handlers = {
-        int(number): handler
-        for number in (signal.SIGTERM, signal.SIGINT)
-        if on_main_thread and callable(handler := signal.getsignal(number))
-    }
     received: list[str] = []
     is_open = True
 
@@ -59,16 +81,14 @@ async def abort_on_signal() -> AsyncIterator[None]:
         if is_open and not limit.expired():
             limit.reschedule(loop.time())
 
-    def handle(number: int, frame: FrameType | None) -> None:
-        received.append(signal.Signals(number).name)
-        handlers[number](number, frame)
+    def receive(number: signal.Signals) -> None:
+        received.append(number.name)
         loop.call_soon_threadsafe(abort, number)
 
     try:
         async with limit:
-            for number in handlers:
-                signal.signal(number, handle)
-            yield
+            with _observe(signal.SIGTERM, receive), _observe(signal.SIGINT, receive):
+                yield
     except TimeoutError:
         if not limit.expired():
             raise
@@ -81,6 +101,3 @@ async def abort_on_signal() -> AsyncIterator[None]:
             raise
     finally:
         is_open = False
-        for number, handler in handlers.items():
-            if signal.getsignal(number) is handle:
-                signal.signal(number, handler)
