@@ -2,7 +2,8 @@
 
 A handler in Python runs only on the main thread, which may be inside a long call of a C library. So
 :mod:`faulthandler`, whose handler is in C, wakes a thread that does the work. The handler in Python only
-halts the main thread, so that the program takes no further step, as without the library.
+halts the main thread, so that the program takes no further step, as without the library. With work to hand
+off, it does so afterwards, because that work may need the main thread's event loop or one of its locks.
 
 Both handlers stand in for ``SIG_DFL``: the program reads ``SIG_DFL`` where they are installed, and installs
 them by setting it. An ordinary handler would not do: uvicorn, ddtrace and coverage end a process by setting
@@ -12,6 +13,7 @@ steps.
 
 from __future__ import annotations
 
+import _thread
 import logging
 import os
 import sys
@@ -58,6 +60,9 @@ class Leaver(Protocol):
     def departure_timeout(self) -> float: ...
     @property
     def usual_departure_timeout(self) -> float: ...
+    @property
+    def has_work(self) -> bool: ...
+    def hand_off(self) -> list[tuple[Future[None], float]]: ...
     def depart(self) -> Future[None]: ...
     def stop(self) -> Future[None]: ...
     def call(self, function: Callable[[], object]) -> None: ...
@@ -113,7 +118,7 @@ class _Watch:
 _members: dict[Leaver, None] = {}
 _watch: _Watch | None = None
 _lock = RLock()
-_is_ending = _was_asked = _has_warned = False
+_is_ending = _has_handed_off = _was_asked = _has_warned = False
 _fork = threading.local()
 
 
@@ -241,6 +246,8 @@ def _halt(number: int, frame: FrameType | None) -> None:
         system.write(watch.writer, b"!")
     if has_green_threads():
         return  # the work that must end runs on this very thread
+    if not _has_handed_off and any(member.has_work for member in _members.copy()):
+        return
     while (member := next(iter(_members.copy()), None)) is not None:
         answered = Event()
         member.call(answered.set)
@@ -270,10 +277,15 @@ def _end_at_second_signal(reader: int, timeout: float) -> NoReturn:
 
 
 def _leave_and_end(reader: int) -> NoReturn:
-    global _is_ending
+    global _is_ending, _has_handed_off
     _is_ending = True
     try:
-        members = list(_members.copy())
+        members, began = list(_members.copy()), monotonic()
+        for end, seconds in [one for member in members for one in member.hand_off()]:
+            wait_for_all([end], max(0.0, began + seconds - monotonic()))
+        _has_handed_off = True
+        if _get_actual(SIGTERM) is _halt:
+            _thread.interrupt_main(SIGTERM)
         timeout = max((member.departure_timeout for member in members), default=0.0)
         usual = max((member.usual_departure_timeout for member in members), default=0.0)
         # the process must end even if this thread gets stuck
@@ -326,8 +338,8 @@ def _after_fork() -> None:
 
 
 def _reset_in_child() -> None:
-    global _watch, _lock, _is_ending
-    watch, _watch, _lock, _is_ending = _watch, None, RLock(), False
+    global _watch, _lock, _is_ending, _has_handed_off
+    watch, _watch, _lock, _is_ending, _has_handed_off = _watch, None, RLock(), False, False
     _members.clear()
     if watch is not None:
         watch.disarm()

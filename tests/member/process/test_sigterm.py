@@ -1,5 +1,6 @@
 """A member leaves at a SIGTERM that its program does not handle, and the process ends as it would have."""
 
+import queue
 import shutil
 import signal
 import subprocess
@@ -53,6 +54,19 @@ async def with_work(end):
 
     async with rapid.Cluster("127.0.0.1:0", **OPTIONS, metadata={"role": "a"}) as cluster:
         async with rapid.singleton(cluster, job, role="a"):
+            await asyncio.sleep(30)
+
+
+async def with_state():
+    async def job(token):
+        print("owner", flush=True)
+        await asyncio.sleep(30)
+
+    async def save():
+        return b"42"
+
+    async with rapid.Cluster("127.0.0.1:0", **OPTIONS, state=PATH or None) as cluster:
+        async with rapid.singleton(cluster, job, name="job", save=save):
             await asyncio.sleep(30)
 
 
@@ -155,6 +169,24 @@ match HOW:
             terminate_and_go_on()
     case "exclusive work":
         asyncio.run(with_work(terminate_and_go_on))
+    case "state":
+        asyncio.run(with_state())
+    case "state on threads":
+        lock = threading.Lock()
+
+        def job(token, stop):
+            print("owner", flush=True)
+            stop.wait()
+
+        def save():
+            with lock:  # a halted main thread would keep it
+                return b"42"
+
+        with member() as cluster, blocking.singleton(cluster, job, name="job", save=save):
+            while True:
+                with lock:
+                    time.sleep(0.05)
+                time.sleep(0.001)
     case "repeated signals":
         OPTIONS["settings"] = rapid.Settings.local(exit_timeout=20, lease=3)
         asyncio.run(with_work(threading.Thread(target=terminate_again_and_again).start))
@@ -278,6 +310,31 @@ def test_a_member_with_exclusive_work_leaves():
         done = run(cluster, "exclusive work")
         assert (done.returncode, done.stdout) == (-signal.SIGTERM, "")
         assert removal(changes).left
+
+
+@pytest.mark.parametrize(
+    ("how", "is_durable"),
+    [("state", False), ("state on threads", False), pytest.param("state", True, marks=pytest.mark.slow)],
+)
+def test_the_member_hands_its_state_off(how, is_durable, tmp_path):
+    restored, path = queue.SimpleQueue(), str(tmp_path / "state") if is_durable else ""
+    with blocking.Cluster("127.0.0.1:0", settings=Settings.local()) as cluster:
+        command = [sys.executable, "-W", "ignore", "-c", PROGRAM, str(cluster.endpoint), how, path]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as owner:
+            try:
+                assert owner.stdout.readline() == "owner\n"
+                owner.terminate()  # its state waits for a successor
+                functions = {"save": lambda: None, "restore": restored.put, "successor_timeout": 0}
+                cluster.wait_for(
+                    predicate=lambda view: not view.offering("singleton", "job").size, timeout=30
+                )
+                with blocking.singleton(cluster, lambda token, stop: stop.wait(), name="job", **functions):
+                    assert restored.get(timeout=30) == b"42"
+                    assert owner.wait(30) == -signal.SIGTERM
+                    if is_durable:
+                        cluster.close()
+            finally:
+                owner.kill()
 
 
 def test_further_signals_do_not_cut_the_wait_for_the_lease_short():
