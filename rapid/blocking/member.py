@@ -8,7 +8,7 @@ from contextlib import closing
 from math import inf
 from os import PathLike
 from types import TracebackType
-from typing import TYPE_CHECKING, Literal, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Literal, NoReturn, Self, TypeVar, Unpack
 
 from rapid import cluster
 from rapid._base.arguments import require_bool
@@ -35,6 +35,7 @@ from rapid.views.status import MemberStatus
 from rapid.views.view import Change, View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
+    from rapid._member.configuration.config import Overrides
     from rapid._member.runtime.health_checks import HealthCheck
     from rapid._member.runtime.sickness import CheckFunction, SelfCheck
     from rapid._member.seeding.seeds import SeedProvider
@@ -112,6 +113,13 @@ class Cluster:
         )
         self._cluster._has_own_loop = False
         self._was_opened = self._has_ended = False
+
+    @classmethod
+    def from_environment(cls, **overrides: Unpack[Overrides]) -> Self:
+        """As :meth:`rapid.Cluster.from_environment`."""
+        from rapid._member.configuration.sources import read_environment
+
+        return cls(**read_environment(overrides))
 
     def __enter__(self) -> Self:
         self.start()
