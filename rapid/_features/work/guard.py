@@ -75,6 +75,7 @@ class Guard:
     _hold_limit: asyncio.TimerHandle | None = None
     _wait_limit: asyncio.TimerHandle | None = None
     _leftovers: Leftovers | None = None
+    _shielded: tuple[asyncio.Future[None], ...] = ()
 
     def __init__(self, lease: Lease, owner: Owner, *, cancel_tasks: bool, is_lock: bool = False) -> None:
         self.marks_timers = is_lock
@@ -126,13 +127,19 @@ class Guard:
         With ``repeats_at_deadline``, a renewal extends the time for a clean-up, but a task that has swallowed
         the cancellation is still cancelled again at the original deadline.
         """
+        margin, is_lock = self._owner.margin, self.marks_timers
+        if self._cancel_tasks and not (self._is_stopped or is_lock) and self._lease.remaining > 2 * margin:
+            # others may share such a task, as with aiohttp's DNS look-ups, and would get its cancellation
+            for task in filter(steps.is_shielded, self._others):
+                self._shielded += (self.expect_end(task),)
+                self._loop.call_later(margin, self._end_wait, task)
         self._is_stopped = True
         self._repeats_at_deadline |= repeats_at_deadline
         for watch in self._work.values():
             watch.is_cancelled = True
             self._tap(watch.task)
         if self._deadline is None and not self.is_closed:
-            seconds = self._lease.remaining or self._owner.margin
+            seconds = self._lease.remaining or margin
             self._deadline = self._loop.call_later(seconds, self._check_deadline)
 
     def list_work(self) -> list[Task]:
@@ -158,7 +165,7 @@ class Guard:
 
     def expect_work(self) -> list[asyncio.Future[None]]:
         """Return a future for the end of each task that must stop before the item or lock is released."""
-        return [self.expect_end(task) for task in self.list_work()]
+        return [end for end in (*map(self.expect_end, self.list_work()), *self._shielded) if not end.done()]
 
     def end_tasks(self) -> list[asyncio.Future[None]]:
         """Cancel the background tasks that must end with the work; return futures for the unfinished tasks.

@@ -412,6 +412,12 @@ def _is_installed(path: str) -> bool:
     return path.startswith(_LIBRARIES) or "-packages" in path
 
 
+def is_shielded(task: Task) -> bool:
+    """Return whether some code awaits a task through ``asyncio.shield``."""
+    callbacks = getattr(task, "_callbacks", None) or ()
+    return any(getattr(callback, "__qualname__", "").startswith("shield.") for callback, _ in callbacks)
+
+
 def is_cancellation(error: object, before: BaseException | None = None) -> bool:
     """Return whether an error is a cancellation or :class:`LeaseLost`, or was raised while handling one.
 

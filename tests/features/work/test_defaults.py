@@ -158,3 +158,30 @@ async def test_a_wait_that_a_shard_began_goes_on_for_other_tasks(network):
         write = asyncio.create_task(services.compare_and_set("of the process", None, b"b"))
     network.resume(*others)
     assert await write
+
+
+@pytest.mark.parametrize("kind", [as_shard, as_singleton, as_advisory_singleton])
+@pytest.mark.parametrize("seconds", [0.3, 1000])
+@virtual
+async def test_a_planned_end_waits_briefly_for_a_shielded_task(network, kind, seconds):
+    """aiohttp shares a DNS look-up in this way, and passes its cancellation on to all requests."""
+    shared, events, ends = [], [], asyncio.Event()
+
+    async def look_up():
+        try:
+            await ends.wait()
+            await asyncio.gather(asyncio.sleep(seconds))
+        finally:
+            events.append("looked up")
+
+    async def body():
+        shared.append(asyncio.create_task(look_up()))
+        try:
+            await asyncio.shield(shared[0])
+        finally:
+            events.append("cancelled")
+            ends.set()
+
+    warnings = await run_and_end(network, kind, body)
+    assert events == ["cancelled", "looked up"]
+    assert shared[0].cancelled() == bool(warnings) == (seconds > 1)

@@ -66,9 +66,9 @@ class Lease:
     loop callbacks.
 
     A shard or singleton cancels its remaining tasks when the lease is lost, or in a hand-off after ``save``
-    and before the next owner starts. Timers, servers and threads keep running, but their later tasks are
-    cancelled before they start, even if the member is the owner again. Locks and schedules do the same with
-    ``cancel_tasks=True``.
+    and before the next owner starts. In a planned end, a task inside ``asyncio.shield`` first gets a tenth of
+    the lease duration to finish. Timers, servers and threads keep running, but their later tasks are
+    cancelled before they start. Locks and schedules cancel their tasks only with ``cancel_tasks=True``.
     """
 
     def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:
