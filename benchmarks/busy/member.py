@@ -46,7 +46,7 @@ async def join_rapid(plan: dict[str, Any], counts: Counter[str]) -> AsyncIterato
     if plan["secret"]:
         options["tls"] = rapid.TLS.from_secret(plan["secret"])
     # each member has a job of its own, and so needs its lease
-    own: dict[str, Any] = {"name": address, "exclusive": True}
+    own: dict[str, Any] = {"name": address}
     own["where"] = lambda member: str(member.endpoint) == address
     if plan["load"] == "blocking":
         plain = rapid.blocking.Cluster(address, **options)  # its calls refuse to block an event loop

@@ -37,7 +37,7 @@ SYSTEMS = {
     "plain": (*MEMBER, "--plain"),
     "election": (str(BUILT / "zookeeper" / "leader"),),
 }
-"""What runs in each process: a singleton with ``exclusive=True``, one without, or kazoo's Election."""
+"""What runs in each process: a singleton, one with ``exclusive=False``, or kazoo's Election."""
 
 
 class Trial:

@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 NAMES = {
-    "exclusive": "singleton(exclusive=True)",
-    "plain": "singleton",
+    "exclusive": "singleton",
+    "plain": "singleton(exclusive=False)",
     "election": "kazoo's Election",
 }
 BEFORE = 1.0
