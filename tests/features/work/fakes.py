@@ -99,7 +99,8 @@ class SameOffers(Mapping):
         self._endpoints, self._lease = view.endpoints, lease
 
     def __getitem__(self, endpoint: Endpoint) -> tuple[Offer, ...]:
-        return tuple(block.offer._replace(active=True) for block in self._lease.blocks if block.offer)
+        blocks = self._lease.blocks  # without a hand-off time, since nobody is there to receive an item
+        return tuple(block.offer._replace(active=True, handoff=0.0) for block in blocks if block.offer)
 
     def __iter__(self) -> Iterator[Endpoint]:
         return iter(self._endpoints if any(block.offer for block in self._lease.blocks) else ())
