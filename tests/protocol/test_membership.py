@@ -357,7 +357,7 @@ def test_a_keeper_that_waits_is_told_when_the_application_has_released_the_view(
     insider = Insider(view_of(3))
     insider.node.use_lease(True, 0.0)
     decide(insider, Cut.of())
-    insider.hears(LeaseQuery(at(1), HERE, 8, 5, LAN.lease))
+    insider.node.receive(LeaseQuery(at(1), HERE, 8, 5, LAN.lease), 1.0, None)
     insider.node.release(HERE, 8, 1.0)
     assert [grant.released for _, grant in insider.sent(LeaseGrant)] == [False, True]
 

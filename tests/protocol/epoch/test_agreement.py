@@ -527,7 +527,7 @@ FEW, T = LAN.full_mesh_limit, LAN.lease
 
 def leasing(size: int, place: int, lag: float = 0.0) -> Voter:
     voter = Voter(size, place)
-    voter.context.lease.use(True, 0.0)
+    voter.context.lease.until = 7.0 + T
     voter.context.delays.lag = lambda now: lag + 0 * now
     return voter
 

@@ -336,8 +336,7 @@ SHORT_LEASE = 2.0
 
 def lease_and_propose(endpoint):
     member = Proband(endpoint)
-    member.context.lease.duration = SHORT_LEASE
-    member.context.lease.use(True, 0.0)
+    member.context.lease.duration = member.context.lease.until = SHORT_LEASE
     member.receive(1.0, proposals=(removal(member.others[0]),))
     return member
 
@@ -378,8 +377,8 @@ def test_while_leases_wait_a_root_that_gets_votes_keeps_its_observers_from_flood
 @pytest.mark.parametrize("leases", [False, True])
 def test_the_root_tells_its_observers_of_a_decision_that_they_would_not_wait_for(leases):
     root = Proband(ROOT)
-    root.context.lease.duration = SHORT_LEASE
-    root.context.lease.use(leases, 0.0)
+    if leases:
+        root.context.lease.duration = root.context.lease.until = SHORT_LEASE
     root.receive(1.0, proposals=(cut := removal(root.others[0]),))
     root.run(1.01)
     assert ({*VIEW.observers(ROOT)} <= {*root.epoch.list_audience(cut)}) is leases

@@ -326,3 +326,20 @@ def test_a_neighbour_is_answered_on_its_own_connection() -> None:
     holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
     holder.leasing.receive(LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True), 0.0, "connection")
     assert [type(one) for one in holder.context.outbox.drain()] == [Reply]
+
+
+def test_a_relay_keeps_the_lease_with_the_newest_grants() -> None:
+    holder = Holder()
+    answer = Lease(holder.keeper, HERE, 7, holder.request(), 0.25, settled=True, installed=True)
+    for age in (0.25, 0.125, 0.5):
+        holder.hears(replace(answer, age=age))
+    [passed] = holder.hears(LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True))
+    assert passed.message.age == 0.125
+
+
+def test_a_member_without_work_fetches_nothing_while_its_last_lease_serves() -> None:
+    holder, request = Holder(), LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True)
+    holder.context.lease.use(False, 0.0)
+    [fetch] = holder.hears(request)
+    holder.hears(Lease(fetch.to, HERE, 7, fetch.message.number, 0.0, settled=True, installed=True))
+    assert [type(one.message) for one in holder.hears(request, 0.2 * LAN.lease)] == [Lease]

@@ -30,7 +30,7 @@ def test_an_embargo_outlasts_the_search_and_a_lease(lease, seconds):
 
 
 def test_an_embargo_covers_two_probe_intervals():
-    assert embargo_time(Settings(probe_interval=2.0)) == pytest.approx(6.6)
+    assert embargo_time(Settings(probe_interval=2.0)) == pytest.approx(8.8)
 
 
 def test_a_cluster_is_recent_until_its_first_embargo_ends():

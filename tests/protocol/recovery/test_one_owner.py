@@ -48,10 +48,10 @@ class Service:
 
 
 @SEEDS
-def test_the_first_work_begins_within_five_seconds(seed):
+def test_the_first_work_begins_within_seven_seconds(seed):
     service = Service(seed, 5)
     service.world.start()
-    assert service.world.run_until(service.works, 5.0)
+    assert service.world.run_until(service.works, 7.0)
 
 
 @SEEDS

@@ -182,7 +182,7 @@ def test_during_an_embargo_a_member_neither_asks_nor_grants_nor_accepts_a_lease(
     asked = len(process.sent(LeaseRequest))
     run(process, 2.4)
     for now, granted in ((2.4, False), (2.5, True)):
-        [(_, grant)] = sent_during(process, LeaseGrant, LeaseQuery(at(1), HERE, 7, 1, LAN.lease), now)
+        [(_, grant)] = sent_during(process, LeaseGrant, LeaseQuery(keeper, HERE, 7, 1, LAN.lease), now)
         assert (grant.granted, grant.request) == (granted, 0)
     assert len(process.sent(LeaseRequest)) == asked
 

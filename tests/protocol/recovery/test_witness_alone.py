@@ -17,7 +17,7 @@ from tests.protocol.builders import new_context
 from tests.protocol.harness import at
 from tests.protocol.situations import ELSEWHERE, HERE
 
-LAN = Settings.lan()
+LAN = Settings.lan(lease=2)
 WAIT, VALID, FRESH = 10.0, 5.4, tolerated_delay(LAN)
 INFORMED = 12
 """The number of answers, one each second, that span the wait on any clock."""

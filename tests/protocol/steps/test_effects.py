@@ -149,7 +149,7 @@ def test_a_rejection_names_its_reason_and_the_sender(message: Message, reason: s
 
 def test_a_voter_answers_a_keeper() -> None:
     process = member()
-    process.hears(LeaseQuery(at(1), HERE, 7, 3, LAN.lease))
+    process.node.receive(LeaseQuery(at(1), HERE, 7, 3, LAN.lease), 1.0, None)
     assert [(to, grant.number) for to, grant in process.sent(LeaseGrant)] == [(at(1), 3)]
 
 
