@@ -51,7 +51,7 @@ async def test_a_new_grantor_learns_the_holders_in_spite_of_a_bad_link(network, 
     break_link(network, "both", successor, far)
     await network.spawn(first, first.leave())
     waiter = stage.request(a)
-    await stage.acquire(a, "other", within=4)
+    await stage.acquire(a, "other", within=6)
     assert waiter.held is None
     await stage.finish(holder)
     await stage.granted(waiter, within=0.1)

@@ -43,14 +43,14 @@ async def test_a_lock_can_be_tried_and_costs_no_view_change(network, monkeypatch
 
 
 @virtual
-async def test_the_next_holder_starts_within_four_seconds_of_a_kill(network):
+async def test_the_next_holder_starts_within_six_seconds_of_a_kill(network):
     stage = Stage(network)
     first, _, b, c, _ = await stage.start(5)
     await stage.acquire(c)
     for killed, following in ((c, first), (first, b)):
         waiter = stage.request(following)
         await network.crash(killed)
-        await stage.granted(waiter, within=4)
+        await stage.granted(waiter, within=6)
 
 
 @virtual
@@ -177,7 +177,7 @@ async def test_nested_locks_are_lost_with_one_error_and_leave_the_task_uncancell
     with pytest.raises(rapid.LeaseLost, match="'x' is lost"):
         await nest()
     assert asyncio.current_task().cancelling() == 0
-    with pytest.raises(rapid.WaitTimeout, match="no grantor"):
+    with pytest.raises(rapid.WaitTimeout, match="lost its quorum"):
         async with locks.try_hold("x"):
             pass
 

@@ -64,7 +64,7 @@ async def test_the_disk_is_named(network, size, slow, write, crashes, harm):
 async def test_an_earlier_slow_write_is_not_blamed_for_a_partition(network):
     with slow_disks() as seconds:
         service = await Service(network, 3, durable=True).start(run_shards_and_schedule)
-        seconds[victim := service.addresses[0]] = 0.3
+        seconds[victim := service.addresses[0]] = 0.6
         await network.until(lambda: service.members[victim].stats.get("slow_state_writes"), 60)
         seconds.clear()
         await asyncio.sleep(3)
