@@ -1,6 +1,6 @@
 """Replicas divide a list of targets that changes. Edit the file, one target on each line, while they run.
 
-Start three, each with its own address and then the same seeds. A single replica needs no seeds:
+Start three, each with its own address and then the same seeds. On loopback, a single one needs none:
 
 python examples/scraper.py targets.txt 127.0.0.1:7400 127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402
 """

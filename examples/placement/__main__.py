@@ -1,6 +1,6 @@
 """Shards that follow the members. Run this from a checkout, with the extra `declarative`.
 
-Start three members, each with its own address and then the same seeds. A single member needs no seeds:
+Start three members, each with its own address and then the same seeds. On loopback, a single one needs none:
 
 python -m examples.placement /tmp/placement.sqlite 127.0.0.1:7400 127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402
 """

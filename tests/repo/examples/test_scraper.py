@@ -11,7 +11,8 @@ def test_the_scraper_starts_added_targets_and_stops_dropped_ones(tmp_path, capsy
     file.write_text("a\nb\n")
 
     async def main(network):
-        network.launch(lambda listen: scraper.main(str(file), listen))
+        seed = await network.add(cluster_name="scrapers")
+        network.launch(lambda listen: scraper.main(str(file), listen, str(seed.endpoint)))
         await asyncio.sleep(15)
         file.write_text("b\nc\n")
         await asyncio.sleep(2)

@@ -14,8 +14,15 @@ def test_planned_steps_give_no_finding(seed):
     assert (verdict.mistakes, verdict.printed, verdict.runs > 0) == ([], [], True)
 
 
-def test_only_slow_joins_are_reported_if_all_replicas_are_replaced_at_once():
-    verdict = planned.run_seed(57)
+def test_only_slow_joins_are_reported_if_all_replicas_are_replaced_at_once(monkeypatch):
+    async def replace_all(service):
+        replicas = len(service.pods)
+        service.scale(0)
+        service.scale(replicas)
+
+    for name in ("roll_out", "drain", "recreate", "autoscale"):
+        monkeypatch.setattr(planned.events, name, replace_all)
+    verdict = planned.run_seed(6)
     assert (verdict.kind, verdict.mistakes, verdict.printed) == ("deploy beside a cluster that ends", [], [])
 
 

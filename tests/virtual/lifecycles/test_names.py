@@ -121,11 +121,9 @@ async def test_replicas_start_and_scale_behind_a_cache_without_a_restart(network
     assert [(pod.exits, pod.cluster.stats.get("witness_lags", 0)) for pod in service.pods] == [(0, 0)] * 2
 
 
-@pytest.mark.parametrize(
-    ("given", "seconds"), [({}, 60), ({"join_timeout": 6}, 6), ({"join_timeout": 30.0}, 30)]
-)
+@pytest.mark.parametrize(("given", "seconds"), [({}, 44), ({"join_timeout": 6}, 20)])
 @virtual
-async def test_a_witness_prolongs_only_the_default_timeout(network, given, seconds):
+async def test_a_witness_adds_its_wait_to_the_timeout(network, given, seconds):
     seeds = discovery.witness(discovery.static([network.address()]), wait=14)
     with pytest.raises(rapid.JoinError):
         await rapid.Cluster(network.address(), seeds=seeds, settings=rapid.Settings.lan(**given)).start()
