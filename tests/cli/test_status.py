@@ -80,7 +80,7 @@ async def test_members_under_a_secret_answer_only_who_has_it(status, monkeypatch
 async def test_a_seed_with_another_secret_is_found_and_blamed(status, monkeypatch, has_secret):
     secret = secrets.token_hex(32)
     monkeypatch.setenv("RAPID_SECRET", secret)
-    odd_tls = rapid.TLS.from_secret(secrets.token_hex(32)) if has_secret else None
+    odd_tls = rapid.TLS.from_secret(secrets.token_hex(32)) if has_secret else False
     tls = rapid.TLS.from_secret(secret)
     async with members(1, tls=odd_tls) as (odd,), members(1, tls=tls) as (a,):
         seeds = [a.endpoint, odd.endpoint, f"127.0.0.1:{free_port()}"]  # a stopped seed is no problem
