@@ -161,12 +161,18 @@ class Cluster:
     def update(
         self,
         *,
+        set: Mapping[str, str] | None = None,
+        remove: Iterable[str] = (),
         metadata: Mapping[str, str] | None = None,
         votes: bool | None = None,
         timeout: Duration | None = None,
     ) -> View:
         """As :meth:`rapid.Cluster.update`."""
-        return self._run(lambda: self._cluster.update(metadata=metadata, votes=votes, timeout=timeout))
+        return self._run(
+            lambda: self._cluster.update(
+                set=set, remove=remove, metadata=metadata, votes=votes, timeout=timeout
+            )
+        )
 
     def release_seat(self, endpoint: str | Endpoint, *, timeout: Duration | None = None) -> View:
         """As :meth:`rapid.Cluster.release_seat`."""

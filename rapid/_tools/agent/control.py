@@ -40,8 +40,6 @@ class MemberControl:
     def __init__(self, cluster: Cluster, counts: Counter[str] | None = None) -> None:
         self._cluster = cluster
         self._counts: Counter[str] = Counter() if counts is None else counts
-        self._updating = asyncio.Lock()
-        self._pending: dict[str, str | None] = {}
         """Metadata changes that timed out and are still being requested."""
         self._asking = asyncio.Lock()
         self._next_question = 0.0
@@ -73,23 +71,10 @@ class MemberControl:
         Raises the errors of :meth:`rapid.Cluster.update`, and :class:`WaitTimeout` when the others have not
         agreed within ``UPDATE_TIMEOUT``.
         """
-        cluster = self._cluster
+        given = {key: value for key, value in metadata.items() if value is not None}
         try:
-            # serialised, because each update starts from the result of the previous one
-            async with asyncio.timeout(UPDATE_TIMEOUT), self._updating:
-                known = cluster.view.member(cluster.endpoint)
-                assert known is not None, "it was a member of its last view"
-                changes = {**self._pending, **metadata}
-                kept = {
-                    key: value for key, value in {**known.metadata, **changes}.items() if value is not None
-                }
-                try:
-                    view = await cluster.update(metadata=kept if changes else None, votes=votes)
-                except asyncio.CancelledError:
-                    self._pending = changes  # the member keeps requesting them
-                    raise
-                self._pending = {}
-                return view
+            async with asyncio.timeout(UPDATE_TIMEOUT):
+                return await self._cluster.update(set=given, remove=metadata.keys() - given, votes=votes)
         except TimeoutError:
             raise WaitTimeout(
                 self._explain_timeout("the request stays pending and may still succeed")

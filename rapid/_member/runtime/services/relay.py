@@ -1,6 +1,6 @@
-"""Passes a grantor's call on to a member that the grantor cannot reach.
+"""Passes a call on to a member that the caller cannot reach.
 
-One broken link removes neither of its members, so locks would wait for as long as it is broken.
+One broken link removes neither of its members, so locks and calls would wait for as long as it is broken.
 
 A request is one line of JSON, ``[addressee, service, seconds]``, and then the payload. A response is one byte
 for the outcome, and then the addressee's response. Any failure but an absent service is the relay's error.
@@ -8,29 +8,38 @@ for the outcome, and then the addressee's response. Any failure but an absent se
 
 from __future__ import annotations
 
+import asyncio
 import json
+from collections.abc import Awaitable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from rapid._member.process.clock import clock
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
 from rapid._member.transport.calls import NAME_LIMIT
-from rapid.errors import NotExecuted, ServiceAbsent, StateError, WireError
+from rapid.errors import CallError, NotExecuted, ServiceAbsent, StateError, WireError
 
 if TYPE_CHECKING:
     from rapid._member.runtime.services import Services
     from rapid._member.runtime.services.calls import Calls
     from rapid.overlay.member import Endpoint
 
-__all__ = ["request_through", "serve_relay"]
+__all__ = ["is_link_blocked", "request_through", "serve_relay"]
 
 SERVICE = "rapid.relay"
 LONGEST = 60.0
 """The most seconds that a relay waits for the addressee."""
+PATIENCE = 8.0
+"""Seconds after which a caller gives up on a member that only others can reach."""
+_ASK_TIMEOUT = 1.5
+_NOBODY = f"{LOCKS_PREFIX}\0"
+"""A service that no member offers, so ``ServiceAbsent`` proves that the member has answered. Relays pass on
+only names with this prefix."""
 _ANSWERED, _ABSENT = b"+", b"-"
 
 
 def serve_relay(services: Services) -> None:
-    """Forward grantors' calls to other members, on the running loop, until the member ends. Idempotent."""
+    """Forward calls to other members, on the running loop, until the member ends. Idempotent."""
     calls = services.calls
 
     async def relay(sender: Endpoint, request: bytes) -> bytes:
@@ -71,6 +80,30 @@ async def request_through(
     if not response.startswith(_ANSWERED):
         raise WireError("call")
     return response[1:]
+
+
+async def is_link_blocked(services: Services, to: Endpoint, since: float, deadline: float) -> bool:
+    """Return whether a member that has run no call ``since`` then answers others, but not this member.
+
+    No failover would end that wait. The check takes up to the rest of ``PATIENCE``, and ends by ``deadline``.
+    """
+    calls, view, left = services.calls, services.view, since + PATIENCE - clock()
+    rest = max(left, _ASK_TIMEOUT)
+    if view is None or left > PATIENCE / 2 or clock() + rest + _ASK_TIMEOUT > deadline:
+        return False
+    if await _is_answered(calls.request(to, _NOBODY, b"", rest)) or clock() < since + PATIENCE - 0.1:
+        return False
+    others = [one.endpoint for one in view.voters if one.endpoint not in (to, services.endpoint)][:3]
+    asked = (_is_answered(request_through(calls, one, to, _NOBODY, b"", _ASK_TIMEOUT)) for one in others)
+    return any(await asyncio.gather(*asked))
+
+
+async def _is_answered(request: Awaitable[bytes]) -> bool:
+    try:
+        await request
+    except (CallError, WireError) as error:
+        return isinstance(error, ServiceAbsent)
+    return True
 
 
 def _find_member(services: Services, address: str) -> Endpoint | None:

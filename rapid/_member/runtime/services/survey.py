@@ -56,12 +56,6 @@ def lock_blocks(work: Iterable[object]) -> list[LockBlock]:
     return [one for one in work if isinstance(one, LockBlock)]
 
 
-def has_locks(view: View) -> bool:
-    """Return whether any member of this view has entered a ``rapid.locks`` context."""
-    distinct = {id(offers): offers for offers in view.offers.values()}  # equal offers are mostly one object
-    return any(offer.name.startswith(LOCKS_PREFIX) for offers in distinct.values() for offer in offers)
-
-
 def find_grantor(view: View, block: str) -> Endpoint | None:
     """Return the member that grants the locks of the context named ``block`` in this view, or None."""
     grantor = view.offering("singleton", LOCKS_PREFIX + block).leader(name=LOCKS_PREFIX + block)
