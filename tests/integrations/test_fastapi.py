@@ -6,20 +6,33 @@ import os
 import pickle
 import signal
 from collections.abc import Iterator
+from contextlib import asynccontextmanager
+from functools import partial
 from typing import Annotated
 from unittest import mock
 
+import httpx2
 import pytest
 from fastapi import Depends, FastAPI
 from fastapi.testclient import TestClient
+from prometheus_client import CollectorRegistry, Counter
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import JSONResponse
 from starlette.routing import Route
 
-import rapid
+import rapid.testing
 from rapid import Cluster, Settings, blocking
-from rapid.integrations.fastapi import CurrentCluster, get_cluster, get_ring, lifespan, metrics, router
+from rapid.integrations.asgi import ShardMiddleware
+from rapid.integrations.fastapi import (
+    CurrentCluster,
+    CurrentShard,
+    get_cluster,
+    get_ring,
+    lifespan,
+    metrics,
+    router,
+)
 
 from .clusters import ANY, LOCAL
 
@@ -101,6 +114,7 @@ def test_the_router(other: blocking.Cluster) -> None:
                 "node_id": str(m.node_id),
                 "votes": True,
                 "metadata": dict(m.metadata),
+                "sick": None,
             }
             for m in view.members
         ]
@@ -185,7 +199,9 @@ async def test_a_signal_to_the_server_ends_the_join(number: signal.Signals) -> N
             os.kill(os.getpid(), number)
         return []
 
-    cluster = Cluster(ANY, seeds=seeds, settings=Settings.local(join_timeout=float("inf")))
+    cluster = Cluster(
+        ANY, seeds=seeds, bootstrap_expect=1, settings=Settings.local(join_timeout=float("inf"))
+    )
     before = signal.signal(number, note)
     try:
         with pytest.raises(rapid.JoinError, match=f"received {number.name} while joining"):
@@ -211,3 +227,71 @@ def test_a_second_worker_on_one_port_is_told_the_remedy(other: blocking.Cluster)
     app = FastAPI(lifespan=lifespan(lambda: Cluster(other.endpoint)))
     with pytest.raises(rapid.BindError, match="several workers, listen on port 0"), TestClient(app):
         pass
+
+
+def test_further_contexts_run_while_the_member_does():
+    events = []
+
+    @asynccontextmanager
+    async def note(name, cluster):
+        events.append((name, cluster.me is not None))
+        yield name
+        events.append((name, cluster.me is not None))
+
+    make = partial(Cluster, ANY, settings=LOCAL)
+    app = FastAPI(lifespan=lifespan(make, partial(note, "a"), partial(note, "b"), third=partial(note, "c")))
+
+    @app.get("/")
+    async def read(request: Request) -> str:
+        return request.state.third
+
+    with TestClient(app) as client:
+        assert client.get("/").json() == "c"
+    assert events == [(name, True) for name in "abccba"]
+
+
+def test_a_context_that_fails_ends_the_member():
+    cluster = Cluster(ANY, settings=LOCAL)
+    app = FastAPI(lifespan=lifespan(lambda: cluster, lambda cluster: 1 / 0))
+    with pytest.raises(ZeroDivisionError), TestClient(app):
+        pass
+    assert cluster.status.state is rapid.MemberState.CLOSED
+
+
+def test_the_metrics_include_those_of_the_application():
+    orders = Counter("orders", "", registry=(registry := CollectorRegistry()))
+    app = FastAPI(lifespan=lifespan(lambda: Cluster(ANY, settings=LOCAL)))
+    app.include_router(metrics(registry=registry))
+    for count in (1, 2):  # the registry outlives a member
+        with TestClient(app) as client:
+            orders.inc()
+            text = client.get("/metrics").text
+        assert f"orders_total {count}.0" in text
+        assert "\nrapid_" in text
+
+
+def test_the_members_say_who_is_sick(other):
+    app = FastAPI(lifespan=lifespan(lambda: Cluster(ANY, seeds=[other.endpoint], self_check=lambda: False)))
+    app.include_router(router(token="key"))
+    with TestClient(app) as client:
+        members = client.get("/cluster/members", headers=BEARER).json()["members"]
+    assert [one["endpoint"] == str(other.endpoint) for one in members if one["sick"]] == [False]
+
+
+@rapid.testing.virtual
+async def test_a_handler_gets_its_shard(network):
+    def create_app(member):
+        app = FastAPI(lifespan=lifespan(member))
+        app.add_middleware(ShardMiddleware, key="/keys/{key}", shards=["only"])
+
+        @app.get("/{kind}/{key}")
+        async def read(shard: CurrentShard[str]) -> str:
+            return shard
+
+        return app
+
+    for server in await network.serve(2, create_app):
+        async with httpx2.AsyncClient(transport=httpx2.ASGITransport(server), base_url="http://a") as client:
+            assert (await client.get("/keys/1?shard=other")).json() == "only"
+            with pytest.raises(rapid.StateError, match="no shard"):
+                await client.get("/others/1")
