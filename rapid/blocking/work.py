@@ -36,7 +36,7 @@ class ThreadBlock:
         from rapid._member.runtime.services.stop import Stop
 
         self._services = services_of(of)
-        self._block = LoopBlock(terms, lambda most: services_of(of).shared(Stop).find_budget().limit(most))
+        self._block = LoopBlock(terms, lambda most: services_of(of).shared(Stop).find_budget().linger(most))
 
     def __enter__(self) -> Self:
         self._services.require_same_process()

@@ -389,3 +389,14 @@ def test_a_process_that_ends_inside_the_context_logs_the_loss_of_its_state():
         assert LOST in network.timeline()
 
     virtual(main)
+
+
+def test_the_time_in_which_a_blocking_context_closes_its_loop_is_no_pause():
+    async def main(network):
+        budget = services_of(await network.add()).shared(Stop).find_budget()
+        deadline = budget.begin_exit()
+        budget.end_exit()
+        await asyncio.sleep(budget.linger(1) + 0.1)
+        assert budget.begin_exit() == deadline
+
+    virtual(main)

@@ -74,6 +74,11 @@ class StopBudget:
         """Return how many of these seconds the newest exit may still wait."""
         return max(0.0, min(seconds, self._deadline - self._stop.clock()))
 
+    def linger(self, seconds: float) -> float:
+        """Like :meth:`limit`, for a wait after :meth:`end_exit` that must not count as a pause."""
+        self.lapses_at += (seconds := self.limit(seconds))
+        return seconds
+
     @property
     def defers_calls(self) -> bool:
         """Whether another member's new call must wait, because a stop would have to cancel it."""
