@@ -1,4 +1,4 @@
-"""The member and its changes, for threads."""
+"""The member, its changes and its pools, for threads."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Literal, NoReturn, Self, TypeVar, Unpack
 
 from rapid import cluster
 from rapid._base.arguments import require_bool
-from rapid._base.callables import require_function
+from rapid._base.callables import refuse_coroutine, require_function
 from rapid._base.concurrency import green
 from rapid._base.concurrency.no_loop import require_no_loop
 from rapid._base.concurrency.originals import monotonic
@@ -21,6 +21,7 @@ from rapid._base.concurrency.waiting import Event, released
 from rapid._member.process import sigterm
 from rapid._member.runtime.feed import Reader, ViewFilter
 from rapid._member.runtime.options import AnyFailureDetector
+from rapid._member.runtime.pool import INTERVAL, BasePool, Client
 from rapid._member.runtime.services.lease import Lease
 from rapid._member.runtime.subscription import ListCalls, WatchCalls, call_on_this_thread
 from rapid.blocking.calls import CALLS, Start
@@ -74,6 +75,7 @@ class Cluster:
         seeds: Iterable[str | Endpoint] | SeedProvider = (),
         metadata: Mapping[str, str] | None = None,
         votes: bool = True,
+        client: bool = False,
         settings: Settings | None = None,
         advertise: str | Endpoint | None = None,
         failure_detector: AnyFailureDetector | None = None,
@@ -95,6 +97,7 @@ class Cluster:
             seeds=seeds,
             metadata=metadata,
             votes=votes,
+            client=client,
             settings=settings,
             advertise=advertise,
             failure_detector=failure_detector,
@@ -317,6 +320,12 @@ class Cluster:
         differences = Differences(joined, removed, updated, batch, plain=True)
         return self._subscribe(differences.list_calls, self._cluster._watches)
 
+    def pool(
+        self, factory: Callable[[Member], Client], *, role: str | None = None, where: Where | None = None
+    ) -> Pool[Client]:
+        """As :meth:`rapid.Cluster.pool`, for ``with``. Any thread that uses the pool may call ``factory``."""
+        return Pool(self._cluster, factory, role, where)
+
     def changes(self, timeout: Duration | None = None) -> Changes:
         """Iterate over the changes, as :meth:`rapid.Cluster.changes` does, waiting for each.
 
@@ -487,6 +496,38 @@ class _Views:
 
     def __next__(self) -> View:
         return self._changes._wait(self._filter.take, "a view")
+
+
+class Pool(BasePool[Client]):
+    """As :class:`rapid.Pool`, for ``with``. Threads may share it."""
+
+    def __enter__(self) -> Self:
+        self._ended = Event()
+        try:
+            self._follow()
+            self._thread = start_application_thread(self._run, "rapid pool")
+        except BaseException:
+            self._close(is_last=True)
+            raise
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        if self._services.is_mine:
+            self._ended.set()
+            self._thread.join()
+            self._close(is_last=True)
+
+    def _run(self) -> None:
+        while not self._ended.wait(INTERVAL):
+            self._close(is_last=False)
+
+    def _close(self, *, is_last: bool) -> None:
+        for one in self._take_due(is_last=is_last):
+            try:
+                if (close := getattr(one, "close", None) or getattr(one, "aclose", None)) is not None:
+                    refuse_coroutine("factory", close, close())
+            except Exception as error:
+                self._report(one, error)
 
 
 def unwrap(of: Cluster) -> cluster.Cluster:

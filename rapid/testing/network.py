@@ -99,7 +99,12 @@ class Network:
         """
         listen = self.address() if listen is None else listen
         self._host(listen)
-        return await self._join(listen, {"seeds": [cluster.endpoint for cluster in self.members], **options})
+        return await self._join(listen, {"seeds": self._choose_seeds(options), **options})
+
+    def _choose_seeds(self, options: dict[str, Any]) -> object:
+        """Return the servers' addresses. A client looks them up, so that it finds later servers too."""
+        servers = (one.endpoint for one in self.members if not one._options.client)
+        return (lambda: self._choose_seeds({})) if options.get("client") else list(servers)
 
     async def start(self, count: int, **options: Any) -> tuple[Cluster, ...]:
         """Start ``count`` members, and return them once each has all of them in its view.

@@ -148,7 +148,7 @@ class MemberProgram(Program):
         if not isinstance(other, MemberProgram):
             return False
         is_ours = other.options.get("cluster_name", "") == self.options.get("cluster_name", "")
-        return is_ours and bool(other.options.get("votes", True))
+        return is_ours and bool(other.options.get("votes", True)) and not other.options.get("client")
 
     async def _stop(self) -> None:
         await super()._stop()

@@ -91,7 +91,7 @@ class VirtualHosts(Network):
         if durable:
             options.setdefault("state", self._locate_state(host))
         program = self._programs[host] = MemberProgram(self, listen, app, options)
-        return await program.start([cluster.endpoint for cluster in self.members])
+        return await program.start(self._choose_seeds(options))
 
     def launch(self, main: Callable[[str], Awaitable[object]], listen: str | None = None) -> Program:
         """Run a program that creates its own member, in a way that lets faults restart it.

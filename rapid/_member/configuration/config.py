@@ -37,6 +37,7 @@ class Overrides(TypedDict, total=False):
     seeds: Iterable[str | Endpoint] | SeedProvider
     metadata: Mapping[str, str] | None
     votes: bool
+    client: bool
     settings: Settings | None
     advertise: str | Endpoint | None
     failure_detector: AnyFailureDetector | None
@@ -72,6 +73,7 @@ class Config:
     search_namespace: bool = True
     metadata: Mapping[str, str] = field(default_factory=dict)
     votes: bool = True
+    client: bool = False
     settings: Mapping[str, str | float] = field(default_factory=dict)
     """``base`` is one of ``BASES``. The other entries are settings that differ from it."""
     bootstrap_expect: int | None = None
@@ -102,8 +104,8 @@ class Config:
         """Return the arguments of the member. Errors such as :class:`SettingsError` name the field."""
         from rapid._member.seeding.seeds import as_seeds, is_wildcard
 
-        plain = ("votes", "rejoin", "merge", "bootstrap_expect", "cluster_id", "cluster_name", "state")
-        given: dict[str, Any] = {name: getattr(self, name) for name in plain}
+        plain = ("votes", "client", "rejoin", "merge", "bootstrap_expect", "cluster_id", "cluster_name")
+        given: dict[str, Any] = {name: getattr(self, name) for name in (*plain, "state")}
         given |= {name: value for name, value in overrides.items() if value is not None}
         if "seeds" in given and not callable(given["seeds"]):
             given["seeds"] = as_seeds(given["seeds"])  # an iterator can be read only once
@@ -137,7 +139,7 @@ class Config:
         if isinstance(seeds, Directory) or (known and all(is_loopback(seed.host) for seed in known)):
             return Endpoint("127.0.0.1", 0)
         host = "::" if any(":" in seed.host for seed in known) else "0.0.0.0"
-        if (not given["votes"] or given.get("client")) and not (self.seed_kubernetes or self.seed_command):
+        if (not given["votes"] or given["client"]) and not (self.seed_kubernetes or self.seed_command):
             return Endpoint(host, 0)  # it is no seed, and may share its host with one
         if len(ports := {seed.port for seed in known} or {PORT}) > 1:
             raise SettingsError("listen", "missing, and the seeds have different ports; set RAPID_LISTEN")

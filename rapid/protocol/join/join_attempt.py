@@ -40,6 +40,7 @@ BALANCER_RETRIES = 10
 long, as once in 2,000 starts, the process founds a cluster, which merges during its embargo."""
 
 ADMITTING = (JoinStatus.SAFE_TO_JOIN, JoinStatus.ADDRESS_IN_USE, JoinStatus.WAITING)
+NO_CLIENTS = "it runs release 0.12.0, which has no clients; upgrade the servers first, or use votes=False"
 """The answers after which a joiner asks to be observed, if they name a cluster."""
 
 
@@ -376,6 +377,8 @@ class JoinAttempt:
             seed = None if reply.node_id is None else Member(reply.sender, reply.node_id)
             if seed is not None and is_outdated(seed) and not may_resume(seed):
                 return self._on_refusal(reply.sender, explain_outdated(seed), asked, now)
+            if self.member.client and not reply.knows_clients:
+                return self._on_refusal(reply.sender, NO_CLIENTS, asked, now)
             if self._is_behind(reply) or self._try_postpone(asked, reply.cluster_id):
                 self._ask_next_now(now)
             else:

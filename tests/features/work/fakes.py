@@ -116,7 +116,7 @@ class Stage:
         self.feed = Feed()
         self.settings = Settings(lease=lease)
         self.driver = Driver()
-        self.lease = self.driver.lease = LeaseClient(self.driver, self.feed, self.settings)
+        self.lease = self.driver.lease = LeaseClient(self.driver, self.feed, self.settings, {})
         self._services = MemberServices(self.feed, ME.endpoint, None, Options(settings=self.settings))
         self._services.attach(self.driver)
         self.counts = self.driver.counts

@@ -91,7 +91,7 @@ class Member:
 
 
 def test_offers_that_do_not_fit_are_refused_with_the_cause():
-    announcer = Announcer(Member(), lambda: False, idle=False)
+    announcer = Announcer(Member(), lambda: False, {})
     announcer._offers = {n: Offer("singleton", f"{n:064}", 2.0, f"{n**9:x}") for n in range(1, 3500)}
     announcer.offer(0, Offer("singleton", "n" * METADATA_LIMIT, 2.0))
     with pytest.raises(rapid.MetadataError, match="the limit is"):

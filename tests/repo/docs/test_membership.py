@@ -1,8 +1,6 @@
 """The subscribers of the README, the tutorial and the guide stay correct through an eviction."""
 
 import asyncio
-from contextlib import asynccontextmanager
-from types import SimpleNamespace
 
 import pytest
 
@@ -50,19 +48,10 @@ def test_the_first_program_prints_the_view_with_which_it_returns(page):
 
 
 def test_the_recipes_of_the_guide_follow_a_gap():
-    keep_connections, keep_proxy_current, balance = (
-        define("docs/guides/membership.md", name)
-        for name in ("keep_connections", "keep_proxy_current", "Balancer")
+    keep_proxy_current, connect = (
+        define("docs/guides/membership.md", name) for name in ("keep_proxy_current", "connect")
     )
-    pool, clients, connected, reloaded = {}, {}, [], []
-
-    @asynccontextmanager
-    async def connect(member):
-        connected.append(member.endpoint)
-        try:
-            yield SimpleNamespace(wait_closed=asyncio.Future)
-        finally:
-            connected.remove(member.endpoint)
+    reloaded = []
 
     async def reload(view):
         await asyncio.sleep(2)
@@ -70,46 +59,13 @@ def test_the_recipes_of_the_guide_follow_a_gap():
 
     async def main(network):
         voters = [await network.add(metadata={"url": url}) for url in "abc"]
-        client = await network.add(votes=False)
-        balancer = balance(client)
-        keep_connections(client, pool, connect)
-        define("docs/guides/membership.md", "keep_clients")(client, clients)
+        client = await network.add(client=True)
         network.spawn(client, keep_proxy_current(client, reload))
-        assert sorted(balancer.pick() for _ in range(3)) == ["a", "b", "c"]
-        await miss_a_crash(network, voters, client)
-        assert sorted(balancer.pick() for _ in range(4)) == ["a", "a", "c", "c"]
-        assert sorted(connected) == [voters[0].endpoint, voters[2].endpoint]
-        assert (set(pool), set(clients)) == (
-            {voters[0].node_id, voters[2].node_id},
-            set(client.view.endpoints),
-        )
+        async with client.pool(connect) as pool:
+            crashed = pool[voters[1].me]
+            await miss_a_crash(network, voters, client)
+            assert set(pool) == {voters[0].me, voters[2].me}
+            await network.until(lambda: crashed.is_closed)
         assert reloaded[-1] == voters[0].view
-
-    VirtualNetwork().run(main)
-
-
-def test_the_pool_of_the_guide_has_a_client_before_joined_runs():
-    async def main(network):
-        (first, second, _), pool = await network.start(3), {}
-        define("docs/guides/membership.md", "keep_clients")(first, pool)
-        assert not pool
-        client = define("docs/guides/membership.md", "get_client")(pool, second.me)
-        await network.until(lambda: len(pool) == 3)
-        assert pool[second.endpoint] is client
-        await second.leave()
-        await network.until(lambda: client.is_closed)
-
-    VirtualNetwork().run(main)
-
-
-def test_the_balancer_of_the_guide_skips_a_sick_backend():
-    async def main(network):
-        is_well = True
-        await network.add(metadata={"url": "a"})
-        await network.add(metadata={"url": "b"}, self_check=lambda: is_well)
-        balancer = define("docs/guides/membership.md", "Balancer")(await network.add(votes=False))
-        for is_well in (False, True):
-            await asyncio.sleep(5)
-            assert {balancer.pick() for _ in range(4)} == ({"a", "b"} if is_well else {"a"})
 
     VirtualNetwork().run(main)

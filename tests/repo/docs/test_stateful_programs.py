@@ -79,16 +79,6 @@ class Program:
         pass
 
 
-class Balancer(Program):
-    async def run(self, cluster):
-        self.local[cluster.endpoint] = define(MEMBERSHIP, "Balancer")(cluster)
-        await asyncio.Future()
-
-    async def check(self, event):
-        urls = {member.me.metadata["url"] for member in self.members}
-        assert [{balancer.pick() for _ in range(3)} for balancer in self.local.values()] == 3 * [urls]
-
-
 class Proxy(Program):
     async def run(self, cluster):
         async def reload(view):
@@ -103,27 +93,12 @@ class Proxy(Program):
 
 class Pool(Program):
     async def run(self, cluster):
-        @asynccontextmanager
-        async def connect(member):
-            yield SimpleNamespace(url=member.metadata["url"], wait_closed=lambda: wait_closed(member))
-
-        async def wait_closed(member):
-            while self.local.get("broken") != member.endpoint:  # noqa: ASYNC110 - set by another process
-                await asyncio.sleep(0.5)
-
-        pool = self.local[cluster.endpoint] = {}
-        define(MEMBERSHIP, "keep_connections")(cluster, pool, connect)
-        await asyncio.Future()
+        async with cluster.pool(lambda member: member.metadata["url"]) as self.local[cluster.endpoint]:
+            await asyncio.Future()
 
     async def check(self, event):
-        members = self.members
-        for member in members:
-            assert self.local[member.endpoint].keys() == {one.node_id for one in members if one is not member}
-        self.local["broken"] = members[0].endpoint
-        await asyncio.sleep(1)
-        del self.local["broken"]
-        await asyncio.sleep(2)
-        assert self.local[members[1].endpoint][members[0].node_id].url == members[0].me.metadata["url"]
+        urls = {member.me.metadata["url"] for member in self.members}
+        assert [{pool.pick() for _ in range(3)} for pool in self.local.values()] == 3 * [urls]
 
 
 class Quota(Program):
@@ -363,7 +338,7 @@ class Schedule(Program):
         assert self.ticks == sorted(set(self.ticks))
 
 
-PROGRAMS = [Balancer, Proxy, Pool, Quota, Scraper, Cache, Counters, Tenants, Tickets, Fenced, Orders]
+PROGRAMS = [Proxy, Pool, Quota, Scraper, Cache, Counters, Tenants, Tickets, Fenced, Orders]
 PROGRAMS += [Invalidation, Schedule]
 
 

@@ -1,0 +1,174 @@
+"""``cluster.pool`` keeps one object for each healthy, matching member, and closes what it has opened."""
+
+import asyncio
+from collections import Counter
+from threading import Event
+
+import pytest
+
+import rapid
+from rapid.testing import virtual
+
+
+class Connection:
+    def __init__(self, member, opened=None):
+        self.url, self.closed = member.metadata["url"], 0
+        if opened is not None:
+            opened.append(self)
+
+    async def aclose(self):
+        await asyncio.sleep(0.1)
+        self.closed += 1
+
+
+async def start(network, urls="abc", **options):
+    servers = [await network.add(metadata={"url": url, "role": "web"}, **options) for url in urls]
+    return servers, await network.add(client=True)
+
+
+def list_urls(pool):
+    return "".join(sorted(one.url for one in pool.values()))
+
+
+@virtual
+async def test_it_is_full_on_entry_and_picks_in_turn_or_by_the_ring(network):
+    _, client = await start(network)
+    async with client.pool(Connection) as pool:
+        assert Counter(pool.pick().url for _ in range(9)) == dict.fromkeys("abc", 3)
+        assert all(pool.pick(key) is pool[client.view.ring().owner(key)] for key in range(50))
+        assert set(pool) == set(client.view.members) - {client.me}
+        assert client.me not in pool
+        objects = list(pool.values())
+    assert [one.closed for one in objects] == [1, 1, 1]
+    with pytest.raises(rapid.StateError, match="not open"):
+        pool.pick()
+
+
+@virtual
+async def test_only_matching_members_are_in_it(network):
+    (first, *_), client = await start(network)
+    await network.add(metadata={"role": "worker"})
+    async with first.pool(Connection, role="web", where=lambda one: one.metadata["url"] != "b") as pool:
+        assert list_urls(pool) == "ac"
+    async with client.pool(Connection, role="wbe") as pool:
+        with pytest.raises(rapid.PlacementError, match="no member has the role 'wbe'"):
+            pool.pick()
+
+
+@virtual
+async def test_a_restarted_member_gets_a_new_object_and_the_old_one_closes_after_the_grace(network):
+    (_, server, _), client = await start(network)
+    async with client.pool(Connection) as pool:
+        old = pool[before := server.me]
+        await network.crash(server)
+        server = await network.restart(server)
+        await network.until(lambda: server.me in pool)
+        assert before not in pool
+        assert pool[server.me] is not old
+        await asyncio.sleep(5)
+        assert not old.closed
+        await asyncio.sleep(7)
+        assert old.closed == 1
+    assert old.closed == 1
+
+
+@virtual
+async def test_it_follows_the_views_without_a_look_up_and_closes_retired_objects_at_its_exit(network):
+    (_, server, _), client = await start(network)
+    opened = []
+    async with client.pool(lambda member: Connection(member, opened)):
+        await server.update(metadata={"url": "B"})
+        await network.until(lambda: len(opened) == 4)
+    assert [one.closed for one in opened] == [1] * 4
+
+
+@virtual
+async def test_a_sick_member_is_skipped_and_keeps_its_object(network):
+    healthy = [True]
+    (_, _), client = await start(network, "ab")
+    server = await network.add(metadata={"url": "c"}, self_check=lambda: healthy[0])
+    await client.wait_for(4)
+    async with client.pool(Connection) as pool:
+        kept, healthy[0] = pool[server.me], False
+        await network.until(lambda: list_urls(pool) == "ab")
+        assert {pool.pick().url for _ in range(6)} | {pool.pick(key).url for key in range(50)} == {"a", "b"}
+        healthy[0] = True
+        await network.until(lambda: list_urls(pool) == "abc", 120)
+        await asyncio.sleep(20)
+        assert pool[server.me] is kept
+        assert not kept.closed
+
+
+@virtual
+async def test_it_is_never_behind_the_view(network):
+    _, client = await start(network)
+    async with client.pool(Connection) as pool:
+        await network.add(metadata={"url": "d"})
+        view = await client.wait_for(5)
+        assert all(one in pool for one in view.ring().members)
+
+
+@virtual
+async def test_a_failing_factory_fails_the_entry_and_later_skips_only_its_member(network):
+    _, client = await start(network)
+    async with client.pool(Connection) as pool:
+        await network.add()
+        await network.add(metadata={"url": "d"})
+        await network.until(lambda: list_urls(pool) == "abcd")
+        assert client.stats["callbacks_failed"]
+    opened = []
+
+    def fail_late(member):
+        return Connection(member, opened) if len(opened) < 2 else 1 / 0
+
+    with pytest.raises(ZeroDivisionError):
+        await client.pool(fail_late, role="web").__aenter__()
+    assert [one.closed for one in opened] == [1, 1]
+
+
+@virtual
+async def test_a_failing_close_does_not_keep_the_others_open(network):
+    class Broken(Connection):
+        async def aclose(self):
+            self.closed += 1
+            raise OSError
+
+    _, client = await start(network)
+    async with client.pool(Broken) as pool:
+        objects = list(pool.values())
+    assert [one.closed for one in objects] == [1, 1, 1]
+    assert client.stats["callbacks_failed"] == 3
+
+
+@virtual
+async def test_an_async_factory_is_refused(network):
+    async def connect(member): ...
+
+    _, client = await start(network, "a")
+    with pytest.raises(rapid.SettingsError, match="factory"):
+        client.pool(connect)
+    with pytest.raises(rapid.SettingsError, match="factory"):
+        await client.pool(lambda member: connect(member)).__aenter__()
+
+
+def test_the_pool_for_threads(monkeypatch):
+    monkeypatch.setattr("rapid._member.runtime.pool.GRACE", 0)
+
+    class Session:
+        def __init__(self, member):
+            self.url, self.closed = member.metadata["url"], Event()
+            self.close = self.closed.set
+
+    def create(**options):
+        return rapid.blocking.Cluster("127.0.0.1:0", **options)
+
+    with create(metadata={"url": "a"}) as first, create(seeds=[first.endpoint], client=True) as client:
+        with client.pool(Session) as pool:
+            kept = pool.pick()
+            with create(seeds=[first.endpoint], metadata={"url": "b"}) as second:
+                client.wait_for(3, timeout=30)
+                gone = pool[second.me]
+            assert gone.closed.wait(30)
+            assert list_urls(pool) == "a"
+            assert not kept.closed.is_set()
+        assert kept.closed.is_set()
