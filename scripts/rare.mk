@@ -45,7 +45,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: windows macos wine
 .PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-status
-.PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
+.PHONY: bench-smoke features paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: long-checks package check-wheel check-package other-python compat neighbours hosts
 
 ##@ Long checks
@@ -197,6 +197,10 @@ datastore: $(VENV)/.installed-bench
 ## who does exclusive work while faults occur, as root; OPTIONS=... for it
 exclusive: $(VENV)/.installed-bench
 	$(BIN)/python -m benchmarks.exclusive.faults $(OPTIONS)
+
+## the CPU time of each feature through each interface; CASES="locks shards", OPTIONS=--help
+features: $(VENV)/.installed-test
+	$(BIN)/python -m benchmarks.features $(CASES) $(OPTIONS)
 
 ## locks beside kazoo's on three ZooKeeper servers; needs Debian's package zookeeper; OPTIONS=--help
 bench-locks: $(VENV)/.installed-bench $(VENV)/.uv

@@ -360,7 +360,6 @@ def _torchrun(setup: Setup, number: int) -> Batches:
 
 def _details(setup: Setup, number: int) -> Batches:
     for module, options, small, seconds in (
-        ("exclusive.many_shards", "", "100", 90),
         ("cuts", "", "--sizes=100 --joiners=20 --rounds=1", 60),
         ("locks", "--systems=rapid --seconds=1", "--systems=rapid --seconds=0.1 --names=100", 240),
     ):
@@ -490,7 +489,7 @@ PARTS = {
     "discovery": Part("the paper's service discovery with nginx", _discovery),
     "datastore": Part("the paper's transaction platform; needs root", _datastore),
     "exclusive": Part("exclusive work under faults; needs root", _exclusive),
-    "details": Part("many shards, large cuts, and the memory of many locks", _details, repeats=False),
+    "details": Part("large cuts, and the memory of many locks", _details, repeats=False),
     "simulated": Part("the paper's experiments at its sizes, simulated", _simulated, False, True),
     "studies": Part("conflicting proposals, the spectrum and costs, simulated", _studies, False, True),
     "growth": Part("bootstrap and crash up to 10,000 members, simulated", _growth, False, True),

@@ -50,8 +50,8 @@ class VirtualNetwork(ConnectionFaults, Network):
 
     Wherever a method takes a member, it also takes its address, or its name in the timeline.
 
-    **What is simulated.** Computation takes no virtual time; ``python -m benchmarks.virtual_time`` measures
-    the speed-up over real time. After a crash, calls through the process's contexts fail. Connections behave
+    **What is simulated.** Computation takes no virtual time; ``make features CASES=test_kit`` measures
+    what it costs in CPU time. After a crash, calls through the process's contexts fail. Connections behave
     like those of gRPC. When a link is cut, data waits until the link is repaired or a keepalive timeout
     closes the connection, even if its sender has crashed. A sender also waits while the receiver's
     flow-control window is full. The seed also controls the iteration order of sets of tasks.
