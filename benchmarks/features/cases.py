@@ -20,7 +20,6 @@ from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
 from importlib.util import find_spec
 from itertools import count
-from pathlib import Path
 from typing import Any
 
 import rapid
@@ -156,7 +155,7 @@ async def messages(scene: Scene, size: int) -> None:
 @case(100, "shards")
 async def shards(scene: Scene, size: int) -> None:
     (here, there), restored = await scene.start(2), list[object]()
-    handlers = {
+    handlers: dict[str, Callable[..., object]] = {
         "handle": echo,
         "save": lambda _: b"state",
         "restore": lambda _, state: restored.append(state),

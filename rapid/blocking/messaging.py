@@ -22,7 +22,7 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
 
     This is :class:`rapid.messages` for threads, with the same arguments and guarantees. ``handle`` and
     ``missed`` are plain functions. Each call runs on its own thread, so protect shared state with a lock. One
-    sender's published messages are handled one after the other.
+    sender's published messages are handled one after the other, and may share a thread.
     """
 
     def __init__(

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack
 from contextvars import copy_context
+from itertools import chain
 from math import inf
 from typing import TYPE_CHECKING, Any, Self
 
@@ -24,6 +25,7 @@ from rapid._features.messaging.inbox import Inbox
 from rapid._features.messaging.ledger import Ledger
 from rapid._features.messaging.watch import Watch
 from rapid._features.work.calls import check_bytes
+from rapid._features.work.on_thread import OnThread
 from rapid._member.runtime.services import services_of
 from rapid._member.runtime.services.loop_watch import LoopWatch
 from rapid._member.runtime.services.stop import POLL, Stop
@@ -449,8 +451,10 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         finally:
             del self._calls[task]
 
-    def _deliver(self, sender: Member, payload: bytes) -> Awaitable[bool]:
+    def _deliver(self, sender: Member, payload: bytes, more: Iterator[bytes]) -> Awaitable[bool]:
         assert self._handle is not None, "only a block with a handler listens"
+        if isinstance(self._handle, OnThread):
+            return self._run(self._handle.call_each, sender, chain([payload], more))
         return self._run(self._handle, sender, payload)
 
     async def _report_gap(self, sender: Member, reason: str) -> None:

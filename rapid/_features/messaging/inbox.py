@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable, Container, Iterator
 from contextvars import Context, copy_context
 from functools import partial
+from typing import cast
 
 from rapid._base.concurrency.calling import Spawn, Worker
+from rapid._base.concurrency.originals import RLock
 from rapid._features.messaging.backlog import OVERHEAD
 from rapid._features.messaging.batch import EARLY, FINAL, Batch
 from rapid.overlay.cut import Removal
@@ -43,14 +45,15 @@ class Inbox:
     """Delivers each sender's messages in order, on one task per sender, and reports possible losses.
 
     A loss is reported only after the messages before it were handled: a cache that ``missed`` has emptied
-    must not be refilled from older messages. ``deliver`` returns whether its message was handled.
+    must not be refilled from older messages. ``deliver`` returns whether its message was handled. Any thread
+    may take the next messages from its last argument, because a thread for each would cost too much.
     """
 
     def __init__(
         self,
         me: Member,
         limit: int,
-        deliver: Callable[[Member, bytes], Awaitable[bool]],
+        deliver: Callable[[Member, bytes, Iterator[bytes]], Awaitable[bool]],
         report: Callable[[Member, str], Awaitable[None]],
         spawn: Spawn,
         is_stopped: Callable[[], bool],
@@ -66,6 +69,8 @@ class Inbox:
         self._notices = Stream(me, 0)
         """The reports of possible losses that belong to no known sender."""
         self._size = 0
+        self._lock = RLock()
+        """Guards the queues and their sizes against :meth:`_take_more`."""
 
     @property
     def tasks(self) -> list[asyncio.Task[None]]:
@@ -88,10 +93,11 @@ class Inbox:
         if new := batch.payloads[stream.expected - batch.first :]:
             stream.expected += len(new)
             size = sum(map(len, new)) + OVERHEAD * len(new)
-            self._make_room(size)
-            stream.queue.extend(new)
-            stream.size += size
-            self._size += size
+            with self._lock:
+                self._make_room(size)
+                stream.queue.extend(new)
+                stream.size += size
+                self._size += size
             self._start(stream)
         stream.is_final |= bool(batch.flags & FINAL)
 
@@ -136,9 +142,10 @@ class Inbox:
             self._add_gap(stream, "the handler is too slow, and its queue has reached queue_limit")
 
     def _add_gap(self, stream: Stream, reason: str) -> None:
-        if not (stream.queue and isinstance(stream.queue[-1], str)):  # one call of missed covers both
-            stream.queue.append(reason)
-            self._start(stream)
+        with self._lock:
+            if not (stream.queue and isinstance(stream.queue[-1], str)):  # one call of missed covers both
+                stream.queue.append(reason)
+        self._start(stream)
 
     def _start(self, stream: Stream) -> None:
         if stream.worker is None:
@@ -147,6 +154,22 @@ class Inbox:
 
     def _is_due(self, stream: Stream) -> bool:
         return bool(stream.queue) and not self._is_stopped()
+
+    def _take(self, stream: Stream) -> bytes | str:
+        with self._lock:
+            if not isinstance(item := stream.queue.popleft(), str):
+                stream.size -= len(item) + OVERHEAD
+                self._size -= len(item) + OVERHEAD
+        return item
+
+    def _take_more(self, stream: Stream) -> Iterator[bytes]:
+        """Yield the queued messages before the next loss; only one turn's, as a greenlet may never yield."""
+        for _ in range(DELIVERIES_PER_TURN):
+            with self._lock:
+                if not stream.queue or isinstance(stream.queue[0], str):
+                    return
+                item = self._take(stream)
+            yield cast("bytes", item)
 
     async def _drain(self, stream: Stream) -> None:
         """Deliver one sender's queued messages; return early if a handler cancels or alters the shared task.
@@ -158,14 +181,10 @@ class Inbox:
         delivered, context, task = 0, copy_context(), asyncio.current_task()
         assert task is not None, "the worker has one"
         while stream.queue:
-            item = stream.queue.popleft()
-            if isinstance(item, str):
+            if isinstance(item := self._take(stream), str):
                 await self._report(stream.sender, item)
-            else:
-                stream.size -= len(item) + OVERHEAD
-                self._size -= len(item) + OVERHEAD
-                if not await self._deliver(stream.sender, item):
-                    stream.queue.appendleft("the handler has raised an exception")
+            elif not await self._deliver(stream.sender, item, self._take_more(stream)):
+                stream.queue.appendleft("the handler has raised an exception")
             if task.cancelling() or not _is_unchanged(context):
                 return
             delivered += 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
@@ -14,6 +14,7 @@ from rapid._base.arguments import require_callable
 from rapid._base.callables import read_signature, seems_async
 from rapid._base.concurrency.threads import start_application_thread
 from rapid._base.concurrency.waiting import Event
+from rapid._base.isolation import isolate
 from rapid._member.runtime.services.lease import Lease, current
 from rapid.errors import LeaseLost, SettingsError
 
@@ -74,6 +75,24 @@ class OnThread:
         return repr(self._function)
 
     async def __call__(self, *arguments: object) -> Any:
+        # the arguments before the token name the item
+        name = " ".join(["rapid work", *map(str, arguments[:-1] if self._stops else ())])
+        return await self._run(lambda stop: self._function(*arguments, *[stop] * self._stops), name)
+
+    async def call_each(self, first: object, values: Iterable[object]) -> None:
+        """Call ``function(first, value)`` for each value on one thread, until a failure or a cancellation."""
+
+        def call(stop: Stop) -> object:
+            for value in values:
+                with isolate():
+                    result = copy_context().run(self._function, first, value)
+                if stop.is_set() or inspect.iscoroutine(result):
+                    return result
+            return None
+
+        await self._run(call, "rapid work")
+
+    async def _run(self, call: Callable[[Stop], object], name: str) -> Any:
         stop = Stop(current.get())
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[None] = loop.create_future()
@@ -83,14 +102,12 @@ class OnThread:
         def work() -> None:
             try:
                 if not stop.is_set():  # it may have taken long until this thread runs
-                    results.append(self._function(*arguments, *([stop] if self._stops else [])))
+                    results.append(call(stop))
             except BaseException as error:
                 failures.append(error)
             finally:
                 loop.call_soon_threadsafe(ended.set_result, None)
 
-        # the arguments before the token name the item
-        name = " ".join(["rapid work", *map(str, arguments[:-1] if self._stops else ())])
         start_application_thread(partial(copy_context().run, work), name)
         try:
             await asyncio.wait([ended])
