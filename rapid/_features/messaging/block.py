@@ -198,8 +198,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
                 stack.callback(services.calls.serve(alarms, watch.answer))
                 self._stop_serving = services.calls.serve(f"ask:{self._name}", self._answer)
                 stack.callback(self._refuse_calls)
-                stop.finishers[self._finish_at_sigterm] = None
-                stack.callback(stop.finishers.pop, self._finish_at_sigterm)
+            stop.finishers[self._finish_at_sigterm] = None
+            stack.callback(stop.finishers.pop, self._finish_at_sigterm)
             stack.callback((changes := self._cluster.changes()).close)
             stack.callback(self._exchange.stop)
             stack.callback(LoopWatch(services, f"messages {self._name!r}").stop)
@@ -237,7 +237,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             self._refusing.set_result(None)
 
     def _finish_at_sigterm(self) -> Future[None]:
-        return submit(self._finish_handlers(self._budget.call_time), self._loop)
+        async def finish() -> None:
+            await self._finish_handlers(self._budget.call_time)
+            await self._exchange.flush(EXIT_TIMEOUT)
+
+        return submit(finish(), self._loop)
 
     async def _finish_handlers(self, seconds: float) -> None:
         """Wait for the handlers of messages, and of the calls whose callers can still get an answer."""

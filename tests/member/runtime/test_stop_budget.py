@@ -391,6 +391,23 @@ def test_a_process_that_ends_inside_the_context_logs_the_loss_of_its_state():
     virtual(main)
 
 
+def test_sigterm_without_a_handler_sends_the_published_messages():
+    async def main(network):
+        listener, sender = await network.start(2)
+        received = []
+        async with (
+            rapid.messages(listener, "news", lambda _, payload: received.append(payload)),
+            rapid.messages(sender, "news") as peers,
+        ):
+            for _ in range(100):
+                peers.publish(bytes(100_000))
+            ends = run_of(sender).hand_off()
+            await network.until(lambda: all(end.done() for end, _ in ends))
+            assert len(received) == 100
+
+    virtual(main)
+
+
 def test_the_time_in_which_a_blocking_context_closes_its_loop_is_no_pause():
     async def main(network):
         budget = services_of(await network.add()).shared(Stop).find_budget()

@@ -37,7 +37,7 @@ class Stop:
         self.timeout, self.clock = services.settings.stop_timeout, services.environment.clock
         self.asked_at = inf  # when the server around the member received SIGTERM
         self.finishers: dict[Callable[[], Future[None]], None] = {}
-        """Functions that finish a context's calls, for a SIGTERM at which no context exits."""
+        """Functions that finish a context's calls and messages, for a SIGTERM at which no context exits."""
         self._budgets: WeakKeyDictionary[object, StopBudget] = WeakKeyDictionary()
 
     def find_budget(self, *, enters: bool = False) -> StopBudget:
