@@ -8,8 +8,10 @@ services:
     entrypoint: [python, /opt/example/replica.py]
     environment:
       # Docker resolves the name of a service to all its running containers
-      REPLICAS: shop
-      CLUSTER_NAME: shop
+      RAPID_SEED_DNS: shop:7400
+      RAPID_WITNESS: "true"
+      RAPID_WITNESS_WAIT: 14s
+      RAPID_CLUSTER_NAME: shop
       RAPID_SECRET: ${RAPID_SECRET:?give all replicas one secret, such as the output of openssl rand -hex 32}
     restart: always
     # a leave can take 20 s, and Docker's default is 10 s

@@ -1,9 +1,10 @@
 """Gives each customer's invoices consecutive numbers, in PostgreSQL. docs/guides/fencing.md explains it.
 
-Start three replicas, each with its own ``LISTEN`` and ``--port``::
+Start three replicas, each with its own ``RAPID_LISTEN`` and ``--port``::
 
-    export DATABASE_URL=postgresql://localhost/shop SEEDS="127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402"
-    LISTEN=127.0.0.1:7400 uvicorn examples.invoices:app --port 8000
+    export DATABASE_URL=postgresql://localhost/shop
+    export RAPID_SEEDS="127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402"
+    RAPID_LISTEN=127.0.0.1:7400 uvicorn examples.invoices:app --port 8000
     curl -X PUT "localhost:8000/customers/7/invoices/$(uuidgen)?cents=1200"
 
 A request may be repeated with the same id, on any replica, and always gets the same number.
@@ -83,9 +84,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
     async def handle(shard: int, payload: bytes, token: rapid.FencingToken) -> bytes:
         return b"%d" % await owned[shard].add(*json.loads(payload))
 
-    # without SEEDS, the workers of one host meet in a directory
-    seeds = os.environ.get("SEEDS", "").split() or rapid.discovery.directory("~/.cache/invoices")
-    cluster = rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="invoices")
+    cluster = rapid.Cluster.from_environment()
     # At SIGTERM the server finishes its requests. Then the shards move, the member leaves, the pool closes.
     async with create_pool(os.environ["DATABASE_URL"]) as pool:
         await pool.execute(TABLES)

@@ -1,33 +1,26 @@
 """Each customer's orders queue up on one replica, which ships them in turn. Any replica accepts them.
 
-The queues move with their shards, and are lost in a crash. Start three replicas, each with its own ``LISTEN``
-and ``--port``. The workers of one host need no ``SEEDS``:
+The queues move with their shards, and are lost in a crash. Start three replicas, each with its own
+address and port:
 
-    export SEEDS="127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402"
-    LISTEN=127.0.0.1:7400 uvicorn examples.sharded_orders:app --port 8000
+    export RAPID_SEEDS="127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402"
+    RAPID_LISTEN=127.0.0.1:7400 uvicorn examples.sharded_orders:app --port 8000
 """
 
 import asyncio
 import json
-import os
 from collections import defaultdict, deque
 
 from fastapi import FastAPI, Request, WebSocket
 
 import rapid
 from rapid.integrations.asgi import ShardMiddleware
-from rapid.integrations.fastapi import CurrentCluster, lifespan, router
+from rapid.integrations.fastapi import CurrentCluster, CurrentShard, lifespan, router
 
 SHARDS = [f"orders-{number}" for number in range(12)]
 queues: dict[str, deque[list[str]]] = {}
 busy: dict[str, asyncio.Lock] = {}
 watchers: defaultdict[str, set[asyncio.Queue[str]]] = defaultdict(set)
-
-
-def member() -> rapid.Cluster:
-    # without SEEDS, the workers of one host meet in a directory
-    seeds = os.environ.get("SEEDS", "").split() or rapid.discovery.directory("~/.cache/orders")
-    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="orders")
 
 
 async def restore(shard: str, state: bytes | None) -> None:
@@ -52,7 +45,7 @@ async def save(shard: str) -> bytes:
     return json.dumps(list(queues.pop(shard))).encode()
 
 
-app = FastAPI(lifespan=lifespan(member))
+app = FastAPI(lifespan=lifespan(rapid.Cluster.from_environment))
 app.include_router(router())
 app.add_middleware(
     ShardMiddleware,
@@ -66,8 +59,10 @@ app.add_middleware(
 
 
 @app.post("/customers/{customer}/orders/{item}", status_code=202)
-async def order(customer: str, item: str, request: Request, cluster: CurrentCluster) -> dict[str, str]:
-    queues[request.state.shard].append([customer, item])
+async def order(
+    customer: str, item: str, shard: CurrentShard[str], cluster: CurrentCluster
+) -> dict[str, str]:
+    queues[shard].append([customer, item])
     return {"queued_at": str(cluster.endpoint)}
 
 

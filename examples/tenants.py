@@ -1,20 +1,13 @@
 import json
-import os
 from collections import Counter
 
-from fastapi import FastAPI, Request
+from fastapi import FastAPI
 
 import rapid
 from rapid.integrations.asgi import ShardMiddleware
-from rapid.integrations.fastapi import lifespan
+from rapid.integrations.fastapi import CurrentShard, lifespan
 
 counters: dict[int, Counter[str]] = {}
-
-
-def member() -> rapid.Cluster:
-    # without SEEDS, the workers of one host meet in a directory
-    seeds = os.environ.get("SEEDS", "").split() or rapid.discovery.directory("~/.cache/tenants")
-    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=seeds, cluster_name="tenants")
 
 
 async def save(shard: int) -> bytes:
@@ -25,11 +18,11 @@ async def restore(shard: int, state: bytes | None) -> None:
     counters[shard] = Counter(json.loads(state or b"{}"))
 
 
-app = FastAPI(lifespan=lifespan(member))
+app = FastAPI(lifespan=lifespan(rapid.Cluster.from_environment))
 app.add_middleware(ShardMiddleware, key="/tenants/{tenant}", save=save, restore=restore)
 
 
 @app.post("/tenants/{tenant}")
-async def add(tenant: str, request: Request, by: int = 1) -> int:
-    counters[request.state.shard][tenant] += by
-    return counters[request.state.shard][tenant]
+async def add(tenant: str, shard: CurrentShard[int], by: int = 1) -> int:
+    counters[shard][tenant] += by
+    return counters[shard][tenant]

@@ -19,13 +19,11 @@ from rapid.integrations.startup import abort_on_signal
 
 SHARDS = [f"shard-{number}" for number in range(8)]
 
-cluster = rapid.Cluster(
-    rapid.Endpoint(os.environ["POD_IP"], 7400),
-    seeds=os.environ["VOTERS"].split(),
+cluster = rapid.Cluster.from_environment(
+    listen=rapid.Endpoint(os.environ["POD_IP"], 7400),
     votes=False,
     # the port at which the voters list this member for Prometheus, at /targets
     metadata={"metrics": "8000"},
-    cluster_name=os.environ["CLUSTER_NAME"],
     tls=rapid.TLS.from_secret_file("/etc/rapid/tls/secret"),
 )
 metrics = exposition(cluster)

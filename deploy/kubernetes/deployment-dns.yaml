@@ -60,13 +60,15 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: CLUSTER_NAME
+            - name: RAPID_CLUSTER_NAME
               value: shop.$(POD_NAMESPACE)
             # the final dot spares each look-up the search domains
-            - name: REPLICAS
-              value: shop-members.$(POD_NAMESPACE).svc.cluster.local.
+            - name: RAPID_SEED_DNS
+              value: shop-members.$(POD_NAMESPACE).svc.cluster.local.:7400
+            - name: RAPID_WITNESS
+              value: "true"
             # for a name cache of 30 s behind NodeLocal DNSCache; help(rapid.discovery.witness) says when less will do
-            - name: WITNESS_WAIT
+            - name: RAPID_WITNESS_WAIT
               value: "185"
             - name: RAPID_SECRET
               valueFrom: {secretKeyRef: {name: rapid-secret, key: secret}}

@@ -84,14 +84,16 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: CLUSTER_NAME
+            - name: RAPID_CLUSTER_NAME
               value: shop.$(POD_NAMESPACE)
             # labels that all releases share, so no version
             - name: SELECTOR
               value: app.kubernetes.io/name=shop
+            - name: RAPID_WITNESS
+              value: "true"
             # Work continues through an outage of the API server of half this time. A longer wait also delays
             # the first work of a new cluster, and the recovery from the loss of half of the replicas.
-            - name: WITNESS_WAIT
+            - name: RAPID_WITNESS_WAIT
               value: 14s
             # Each worker is a member. Add a port for each further one: {name: rapid-2, containerPort: 7401}, ...
             - name: WEB_CONCURRENCY

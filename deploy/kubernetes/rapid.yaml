@@ -194,9 +194,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: CLUSTER_NAME
+            - name: RAPID_CLUSTER_NAME
               value: rapid.$(POD_NAMESPACE)
-            - name: VOTERS
+            - name: RAPID_SEEDS
               value: >-
                 rapid-0.rapid.$(POD_NAMESPACE).svc:7400
                 rapid-1.rapid.$(POD_NAMESPACE).svc:7400

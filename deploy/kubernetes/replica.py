@@ -7,7 +7,6 @@ import socket
 import time
 
 import rapid
-from rapid import discovery
 
 SHARDS = [f"shard-{number}" for number in range(8)]
 PORT = 7400
@@ -42,12 +41,7 @@ async def answer_probe(reader: asyncio.StreamReader, writer: asyncio.StreamWrite
 
 async def main() -> None:
     host = os.environ.get("POD_IP") or socket.gethostbyname(socket.gethostname())
-    wait = float(os.environ.get("WITNESS_WAIT", "14"))
-    cluster = rapid.Cluster(
-        rapid.Endpoint(host, PORT),
-        seeds=discovery.witness(discovery.dns(os.environ["REPLICAS"], PORT), wait=wait),
-        cluster_name=os.environ["CLUSTER_NAME"],
-    )
+    cluster = rapid.Cluster.from_environment(listen=rapid.Endpoint(host, PORT))
     cluster.subscribe(log_change)
     probes = await asyncio.start_server(answer_probe, host, 8000)
     async with probes, cluster, rapid.shards(cluster, SHARDS, work):

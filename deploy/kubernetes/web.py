@@ -35,11 +35,7 @@ async def work(shard: str, token: rapid.FencingToken) -> None:
 
 async def bind(port: int) -> rapid.Cluster:
     pods = discovery.kubernetes(os.environ["SELECTOR"], port="rapid*")
-    cluster = rapid.Cluster(
-        rapid.Endpoint(os.environ["POD_IP"], port),
-        seeds=discovery.witness(pods, wait=os.environ.get("WITNESS_WAIT")),
-        cluster_name=os.environ["CLUSTER_NAME"],
-    )
+    cluster = rapid.Cluster.from_environment(listen=rapid.Endpoint(os.environ["POD_IP"], port), seeds=pods)
     await cluster.bind()
     return cluster
 

@@ -94,7 +94,7 @@ def test_a_misspelled_variable_is_logged(export):
 def test_an_overridden_secret_is_not_read(export, tmp_path):
     export(SEEDS=SEEDS, SECRET_FILE=tmp_path / "missing")
     rapid.Cluster.from_environment(tls=False)
-    with pytest.raises(rapid.TLSError):
+    with pytest.raises(rapid.TLSError, match="RAPID_SECRET_FILE"):
         rapid.Cluster.from_environment()
 
 

@@ -81,7 +81,12 @@ class _Entry(NamedTuple):
 def read_environment(overrides: Overrides) -> dict[str, Any]:
     """Return the arguments for :meth:`rapid.Cluster.from_environment`."""
     options = read_options({}, None, lambda text: report_doubt("environment", text))
-    return Config(**options).arguments(overrides)
+    try:
+        return Config(**options).arguments(overrides)
+    except SettingsError as error:
+        if source := written_in(error, overrides):
+            raise type(error)(error.field, f"{error.problem} ({source})") from None
+        raise
 
 
 def read_options(arguments: Mapping[str, Any], file: str | None, warn: Warn) -> dict[str, Any]:

@@ -191,8 +191,8 @@ def test_voters_find_each_other_by_name_before_they_are_ready(
     assert seeds == [advertised.replace("$(POD_NAME)", f"rapid-{number}") for number in range(3)]
     variables = templates(manifest)[1]["spec"]["containers"][0]["env"]
     values = {variable["name"]: variable.get("value") for variable in variables}
-    assert values["VOTERS"].split() == seeds
-    assert values["CLUSTER_NAME"] == argument(container, "cluster-name")
+    assert values["RAPID_SEEDS"].split() == seeds
+    assert values["RAPID_CLUSTER_NAME"] == argument(container, "cluster-name")
 
 
 def test_voters_keep_their_state_when_their_pods_stop(manifest: list[Resource], container: Resource) -> None:
@@ -278,12 +278,11 @@ def test_the_service_lists_the_replicas_that_listen(plain: list[Resource]) -> No
 
 
 def test_compose_and_the_deployment_give_their_program_what_it_reads(plain: list[Resource]) -> None:
-    program = (DEPLOY / "kubernetes" / "replica.py").read_text(encoding="utf-8")
-    needed = {"RAPID_SECRET", *re.findall(r'os\.environ\["(\w+)"\]', program)}
+    needed = {f"RAPID_{name}" for name in ("SECRET", "SEED_DNS", "WITNESS", "WITNESS_WAIT", "CLUSTER_NAME")}
     (container,) = specs(plain, "Deployment")[0]["template"]["spec"]["containers"]
     ((name, service),) = yaml.safe_load((DEPLOY / "compose.yaml").read_bytes())["services"].items()
     assert needed == set(service["environment"]) <= {variable["name"] for variable in container["env"]}
-    assert service["environment"]["REPLICAS"] == name
+    assert service["environment"]["RAPID_SEED_DNS"] == f"{name}:7400"
     assert service["entrypoint"] == container["command"]
     assert f"replica.py {container['command'][1]}" in (DEPLOY / "Containerfile").read_text(encoding="utf-8")
 

@@ -118,8 +118,8 @@ def test_the_agent_of_the_image_refuses_an_empty_or_unexpanded_secret(monkeypatc
 @pytest.mark.parametrize("value", [None, *UNUSABLE])
 @pytest.mark.parametrize(("program", "entry"), [("web.py", "create_member"), ("replica.py", "main")])
 async def test_the_programs_of_the_image_need_a_secret(monkeypatch, program, entry, value):
-    variables = {"POD_IP": "127.0.0.1", "CLUSTER_NAME": "shop", "SELECTOR": "a=b", "REPLICAS": "localhost"}
-    for name, text in (variables | {"WITNESS_WAIT": "14"}).items():
+    variables = {"POD_IP": "127.0.0.1", "SELECTOR": "a=b", "RAPID_SEED_DNS": "localhost:7400"}
+    for name, text in (variables | {"RAPID_WITNESS": "true", "RAPID_WITNESS_WAIT": "14"}).items():
         monkeypatch.setenv(name, text)
     if value is not None:
         monkeypatch.setenv("RAPID_SECRET", value)

@@ -263,7 +263,14 @@ async def replicas(code, name, method, path, stage, status=200):
     stage.write("served.py", code + HELD)
     urls = [f"http://127.0.0.1:{port}{path}" for port in free_ports(2)]
     for url in urls:
-        stage.start("uvicorn", "served:asgi", "--port", httpx2.URL(url).port, SEEDS=str(seed))
+        stage.start(
+            "uvicorn",
+            "served:asgi",
+            "--port",
+            httpx2.URL(url).port,
+            RAPID_SEEDS=str(seed),
+            RAPID_CLUSTER_NAME=name,
+        )
     for url in urls:
         await stage.wait_for_answer(method, url.format(0), status)
 
@@ -289,7 +296,8 @@ async def gunicorn(hooks, stage, directory="members"):
     stage.write("served.py", HELD)
     stage.write("gunicorn.conf.py", hooks + READY)
     address = f"127.0.0.1:{free_port()}"
-    server = stage.start("gunicorn", "--workers", 2, "--timeout", 60, "--bind", address, "served:wsgi")
+    options = ("--workers", 2, "--timeout", 60, "--bind", address)
+    server = stage.start("gunicorn", *options, "served:wsgi", RAPID_SEED_DIRECTORY=f"~/{directory}")
     await stage.wait(lambda: server.output.count("<ready>") == 2 and stage.member.view.size == 3)
     await stage.stop_during_requests(server, "GET", f"http://{address}", 2)
 

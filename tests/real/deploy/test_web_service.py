@@ -139,7 +139,7 @@ def test_a_rollout(shop):
     assert shop.problems() == problems
 
 
-@pytest.mark.parametrize("variable", ["SELECTOR", "RAPID_SECRET", "CLUSTER_NAME"])
+@pytest.mark.parametrize("variable", ["SELECTOR", "RAPID_SECRET", "RAPID_CLUSTER_NAME"])
 def test_a_release_that_cannot_join_stalls(shop, variable):
     before, healthy, terms = shop.scale(2), shop.pods(), shop.terms()
     shop.release(env=[{"name": variable, "value": secrets.token_hex(24), "valueFrom": None}])
@@ -244,7 +244,7 @@ def await_endpoint_controller(shop):
 
 def test_a_long_wait_keeps_work_running_through_five_minutes_without_the_api_server(shop):
     before = shop.scale(2)
-    shop.release(env=[{"name": "WITNESS_WAIT", "value": "12m"}])
+    shop.release(env=[{"name": "RAPID_WITNESS_WAIT", "value": "12m"}])
     assert shop.scale(2) == before
     terms, problems = shop.terms(), shop.problems()
     with shop.api.stopped():

@@ -79,7 +79,7 @@ def test_the_processes_of_celery_join_and_leave(start, tmp_path, pool, members):
     )
     with blocking.Cluster("127.0.0.1:0", cluster_name="shop") as agent:
         command = ("-m", "celery", "-A", "tasks", "worker", "--pool", pool, "-c", 2, "-l", "info")
-        worker = start("celery", *command, SEEDS=str(agent.endpoint))
+        worker = start("celery", *command, RAPID_SEEDS=str(agent.endpoint), RAPID_VOTES="no")
         agent.wait_for(size=1 + members, timeout=WITHIN)
         wait_until(lambda: " ready." in worker.log, lambda: worker.log, every=0.1)
         changes = agent.changes(WITHIN)

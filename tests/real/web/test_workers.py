@@ -32,11 +32,12 @@ def gunicorn(servers, port, count):
         [code for code in blocks if mark in code] for mark in ("from flask", "from shop import cluster")
     )
     (servers.path / "shop.py").write_text(
-        shop.replace('{"role": "shop"}', '{"pid": str(os.getpid())}') + CENSUS
+        "import os\n" + shop.replace('{"role": "shop"}', '{"pid": str(os.getpid())}') + CENSUS
     )
     (servers.path / "gunicorn.conf.py").write_text(hooks)
     options = ("--workers", count, "--timeout", 60, "--bind", f"127.0.0.1:{port}", "--log-level", "warning")
-    return servers.start(sys.executable, "-m", "gunicorn", *options, "shop:app")
+    members = ("env", "RAPID_SEED_DIRECTORY=~/.cache/shop-members")
+    return servers.start(*members, sys.executable, "-m", "gunicorn", *options, "shop:app")
 
 
 @pytest.mark.parametrize("count", [1, 2, 4])

@@ -52,8 +52,8 @@ async def a_running_member(bench: PageRunner) -> None:
 
 
 async def a_shell_with_seeds(bench: PageRunner) -> None:
-    """The variable SEEDS, as the commands of the recipes set it."""
-    bench.stack.enter_context(mock.patch.dict(os.environ, SEEDS="127.0.0.1:7400"))
+    """The variable RAPID_SEEDS, as the commands of the recipes set it."""
+    bench.stack.enter_context(mock.patch.dict(os.environ, RAPID_SEEDS="127.0.0.1:7400"))
 
 
 async def the_web_service(bench: PageRunner) -> None:

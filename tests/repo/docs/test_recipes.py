@@ -57,7 +57,10 @@ def agent(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> It
     settings = rapid.Settings.local(lease=rapid.Settings().lease)
     name = getattr(request, "param", "")
     with blocking.Cluster("127.0.0.1:0", settings=settings, cluster_name=name) as cluster:
-        monkeypatch.setenv("SEEDS", str(cluster.endpoint))
+        monkeypatch.setenv("RAPID_SEEDS", str(cluster.endpoint))
+        monkeypatch.setenv("RAPID_CLUSTER_NAME", name)
+        if name == "shop":  # workers beside agents
+            monkeypatch.setenv("RAPID_VOTES", "no")
         yield cluster
 
 

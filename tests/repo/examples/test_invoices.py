@@ -51,7 +51,11 @@ class Trial:
         for replica in replicas:
             command = sys.executable, "-m", "uvicorn", "examples.invoices:app", "--no-access-log"
             url = f"{self.url}&application_name={replica}"
-            given = {"LISTEN": self.seeds[replica], "SEEDS": " ".join(self.seeds), "DATABASE_URL": url}
+            given = {
+                "RAPID_LISTEN": self.seeds[replica],
+                "RAPID_SEEDS": " ".join(self.seeds),
+                "DATABASE_URL": url,
+            }
             log = self.stack.enter_context((self.folder / f"{replica}.log").open("ab"))
             options = {"cwd": ROOT, "env": os.environ | given, "stderr": log}
             process = started_on_loop(*command, f"--port={self.ports[replica]}", **options)

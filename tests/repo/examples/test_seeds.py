@@ -12,9 +12,6 @@ from rapid.testing import VirtualNetwork
 from tests.support.requirements import require
 
 PROGRAMS = {
-    "web": lambda example, listen, seeds: example.member(),
-    "tenants": lambda example, listen, seeds: example.member(),
-    "sharded_orders": lambda example, listen, seeds: example.member(),
     "scraper": lambda example, listen, seeds: example.main("targets", listen, *seeds),
     "placement.__main__": lambda example, listen, seeds: example.main(":memory:", listen, *seeds),
     "datastore.__main__": lambda example, listen, seeds: example.main(listen, "a:1", "a:1", *seeds),
@@ -26,12 +23,10 @@ class Created(Exception):
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_a_seed_that_starts_behind_a_partition_waits_for_the_others(name, monkeypatch, tmp_path):
+def test_a_seed_that_starts_behind_a_partition_waits_for_the_others(name, monkeypatch):
     if name.startswith("placement"):
         require("ortools")
     monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
-    for variable in ("HOME", "USERPROFILE"):  # without seeds, the services use a directory there
-        monkeypatch.setenv(variable, str(tmp_path))
     example, create, members = import_module(f"examples.{name}"), rapid.Cluster, {}
 
     def intercept(listen, **options):
@@ -40,8 +35,6 @@ def test_a_seed_that_starts_behind_a_partition_waits_for_the_others(name, monkey
 
     async def start(listen, seeds):
         with monkeypatch.context() as patch, suppress(Created):
-            patch.setenv("LISTEN", listen)
-            patch.setenv("SEEDS", " ".join(seeds))
             patch.setattr(rapid, "Cluster", intercept)
             await PROGRAMS[name](example, listen, seeds)
         return await members[listen].start()

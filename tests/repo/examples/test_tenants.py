@@ -36,10 +36,11 @@ class Service:
         """Start a replica, at its former address if it had one, and send it requests once it answers."""
         former = self.replicas.get(number)
         variables = {
-            "LISTEN": str(former) if former else "127.0.0.1:0",
-            "SEEDS": " ".join(map(str, self.replicas.values())),
+            "RAPID_LISTEN": str(former) if former else "127.0.0.1:0",
             "DELAY": "2",
         }
+        if self.replicas:
+            variables["RAPID_SEEDS"] = " ".join(map(str, self.replicas.values()))
         command = (sys.executable, "-m", "tests.repo.examples.tenant_replica")
         replica = self.replicas[number] = await self.fleet.launch(command, environment=os.environ | variables)
         await until(self.fleet, lambda: replica.is_ready)

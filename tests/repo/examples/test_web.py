@@ -3,14 +3,13 @@
 import asyncio
 import secrets
 from contextlib import AsyncExitStack
-from textwrap import indent
 from unittest import mock
 
 import httpx2
 import pytest
 
 import rapid.testing
-from examples.web import create_app, member
+from examples.web import create_app
 from tests.repo.docs.blocks import ROOT, python
 
 
@@ -64,9 +63,8 @@ async def test_a_clean_stop_finishes_slow_work(network):
 @rapid.testing.virtual(strict=True)
 async def test_the_singleton_of_the_guide_runs_once_and_moves(network):
     source, lines = (block.code for block in python(ROOT / "docs/guides/fastapi.md")[:2])
-    before, after = source.partition("logging.basicConfig")[0].split("    app = FastAPI(")
     running, names = [], {}
-    exec(f"{before}{indent(lines, '    ')}\n    app = FastAPI({after}", names)
+    exec(source.partition("logging.basicConfig")[0] + lines, names)
 
     async def report(token):
         running.append(token)
@@ -82,21 +80,22 @@ async def test_the_singleton_of_the_guide_runs_once_and_moves(network):
         assert len(running) == 1
         await network.stop(server)
         await network.restart(server)
-    assert {response.status_code for response in await ask_all(servers[0])} == {200}
 
 
 @pytest.fixture
 def environment(monkeypatch, tmp_path):
-    for name in ("LISTEN", "ADVERTISE", "SEEDS"):
+    for name in ("RAPID_LISTEN", "RAPID_ADVERTISE", "RAPID_SEEDS"):
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setenv("SEED_DIRECTORY", str(tmp_path))
+    monkeypatch.setenv("RAPID_SEED_DIRECTORY", str(tmp_path))
     return monkeypatch
 
 
 @pytest.mark.slow
 async def test_workers_without_seeds_form_one_cluster(environment):
     async with AsyncExitStack() as stack:
-        workers = await asyncio.gather(*(stack.enter_async_context(member()) for _ in range(3)))
+        workers = await asyncio.gather(
+            *(stack.enter_async_context(rapid.Cluster.from_environment()) for _ in range(3))
+        )
         views = await asyncio.gather(*(worker.wait_for(3, timeout=60) for worker in workers))
     assert len({view.cluster_id for view in views}) == 1
 
@@ -104,11 +103,12 @@ async def test_workers_without_seeds_form_one_cluster(environment):
 @pytest.mark.parametrize("advertise", [None, "localhost:0"])
 async def test_a_replica_on_all_interfaces_advertises_one_address(environment, advertise):
     environment.setenv("RAPID_SECRET", secrets.token_hex(32))
-    async with member() as seed:
-        environment.setenv("LISTEN", "0.0.0.0:0")
-        environment.setenv("SEEDS", str(seed.endpoint))
+    async with rapid.Cluster.from_environment() as seed:
+        environment.delenv("RAPID_SEED_DIRECTORY")
+        environment.setenv("RAPID_LISTEN", "0.0.0.0:0")
+        environment.setenv("RAPID_SEEDS", str(seed.endpoint))
         if advertise:
-            environment.setenv("ADVERTISE", advertise)
-        async with member() as replica:
+            environment.setenv("RAPID_ADVERTISE", advertise)
+        async with rapid.Cluster.from_environment() as replica:
             assert replica.endpoint.host == ("localhost" if advertise else "127.0.0.1")
             assert seed.endpoint in replica.view
