@@ -6,7 +6,7 @@ curl --location --request PUT --data blue URL/colour
 curl --location URL/colour
 
 A replica publishes its role and URL only after its server listens, and withdraws them before it leaves the
-cluster. `update()` replaces all metadata.
+cluster.
 
 A key is missing for a moment while it moves, and is lost if its hand-off fails. A crash or an eviction loses
 the keys of that replica. After a long pause, a replica may serve stale values until it learns of its
@@ -92,13 +92,13 @@ async def serve(cluster: rapid.Cluster, host: str) -> AsyncIterator[URL]:
         session = ClientSession(timeout=ClientTimeout(5), raise_for_status=True)
         async with session, asyncio.TaskGroup() as tasks:  # a failure of the task ends the replica
             rebalancing = tasks.create_task(cache.rebalance(session))
-            await cluster.update(metadata={"role": "cache", "url": str(url)})
+            await cluster.update(set={"role": "cache", "url": str(url)})
             yield url
             # on shutdown, withdraw the role and wait until the keys have moved
             cache.is_stopping = True
             with suppress(TimeoutError, rapid.RapidError):  # without a quorum, the keys cannot move
                 async with asyncio.timeout(20):
-                    await cluster.update(metadata={})
+                    await cluster.update(remove=["role", "url"])
                     await rebalancing
                     await asyncio.sleep(1)  # redirect the clients that still have the old view
             rebalancing.cancel()

@@ -154,7 +154,7 @@ def written_in(problem: Exception, arguments: Mapping[str, Any], file: str | Non
         given = given.get(part) if isinstance(given, Mapping) else None
     if given is not None:
         return ""
-    variables = {_unprefixed(name): name for name, value in os.environ.items() if value}
+    variables = {_unprefixed(name): name for name, value in os.environ.items() if value or field in SECRETS}
     return variables.get(NESTED.join(path)) or variables.get(path[0]) or _file_path(file) or ""
 
 
