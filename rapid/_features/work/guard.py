@@ -359,8 +359,16 @@ class Guard:
                     is_in_group = self._is_in_cancelled_group(watch) or (watch.group and not self._is_ending)
                     if self._cancel_tasks and not is_in_group:
                         self._owner.report_cancelled(watch.task, watch.created_at)
+                        self._limit_clean_ups()
                     watch.cancel()
                     watch.is_ahead = True
+
+    def _limit_clean_ups(self) -> None:
+        """Limit the functions' clean-up, which may wait forever for a task that is now cancelled."""
+        for watch in self._work.values():
+            if watch.is_function and not (watch.is_limited or self.marks_timers):
+                watch.is_limited = True
+                self._loop.call_later(self._owner.cancellation_timeout, watch.cancel)
 
     def _is_due(self, watch: Watch) -> bool:
         """Return whether a background task of exclusive work must be cancelled now, as the work is ending."""

@@ -64,6 +64,7 @@ class Watch:
     """Whether clean-up code has created the task, as with ``asyncio.shield()``."""
     handled_before: BaseException | None = None
     is_cancelled: bool = False
+    is_limited: bool = False
     is_ahead: bool = False
     """Whether the guard cancelled the task before its parent did. The parent must not cancel it again."""
     cancellations: int = 0

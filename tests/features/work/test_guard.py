@@ -145,8 +145,35 @@ async def test_a_clean_up_that_needs_a_task_of_the_process_ends(network):
             await answered.wait()
             cleaned.append(True)
 
-    await suspend_past_the_lease(network, run)
+    await suspend_past_the_lease(network, run, cancel_tasks=False)
     assert cleaned
+
+
+@virtual
+async def test_work_restarts_although_its_clean_up_waits_for_a_task_that_has_ended_with_it(network):
+    orders, consumers = asyncio.Queue(), []
+
+    async def consume():
+        await orders.get()
+        await forever()
+
+    async def run():
+        orders.put_nowait("order")
+        consumers.append(asyncio.create_task(consume()))
+        try:
+            await forever()
+        finally:
+            if len(consumers) == 1:
+                await orders.join()
+
+    member = await network.add()
+    async with rapid.shards(member, 1, lambda *_: run()):
+        await network.until(lambda: consumers)
+        network.suspend(member)
+        await asyncio.sleep(5)
+        network.resume(member)
+        await network.until(lambda: len(consumers) == 2, timeout=40)
+        assert [task.cancelled() for task in consumers] == [True, False]
 
 
 def wrapping_factory(loop, coro, **options):
@@ -214,7 +241,7 @@ async def test_a_lapse_and_a_stray_task_are_reported_by_name(network):
             tasks.append(asyncio.create_task(flush_orders()))
         await forever()
 
-    member = await suspend_past_the_lease(network, run)
+    member = await suspend_past_the_lease(network, run, cancel_tasks=False)
     events = {entry.event: entry.fields for entry in network.events}
     assert "exclusive work is interrupted until its lease is renewed" in events
     assert member.stats["lease_lapses"] == 1

@@ -51,7 +51,8 @@ class Lease:
 
     In a hand-off or at the exit of a context, the old owner waits for cancelled work at most 30 s longer than
     it may keep the shard. It then logs each remaining task, and continues. After a late renewal, ``run``
-    restarts only when its previous call has finished, however long that takes.
+    restarts only when its previous call has finished. If its tasks had to be cancelled, its clean-up is
+    cancelled too after that time, since it may be waiting for them.
 
     If you cancel a task again while it is exiting a context, the exit may return before the work has cleaned
     up. The member's next context with that name waits for the clean-up, for at most one lease duration.
