@@ -484,11 +484,9 @@ class Supervisor(Generic[Key]):
         state.offer = state.offer._replace(active=False)
         # without items the withdrawal can wait, unless other contexts of a leaving member depend on it
         has_other_offers = self._leaves and sum(block.offer is not None for block in self._client.blocks) > 1
-        if not (state.owned or self._ending or has_other_offers):
+        if not (state.needs_lease and (state.owned or self._ending or has_other_offers)):
             return False
         announced = state.announce()
-        if not state.needs_lease:
-            return False  # it stops at once, since the next owner would not wait for it
         if self._client.has_many_blocks and self._job.save is None and not self._leaves:
             return False  # contexts exit one after the other, and each would wait for a view of its own
         announced.add_done_callback(lambda _: state.call_soon(state.changed.fire))
@@ -543,6 +541,8 @@ class Supervisor(Generic[Key]):
             self._close(term)
         if self.state.needs_lease:
             self._client.give_up(self, self.state.last_owned)
+        elif self.offer is not None:
+            self.state.announce()  # only now, since without a lease the next owner does not wait
         self._reporter.stop()
         self._client.unregister_block(self)
         self.state.budget.end_exit()

@@ -185,3 +185,29 @@ async def test_a_planned_end_waits_briefly_for_a_shielded_task(network, kind, se
     warnings = await run_and_end(network, kind, body)
     assert events == ["cancelled", "looked up"]
     assert shared[0].cancelled() == bool(warnings) == (seconds > 1)
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+@virtual
+async def test_an_advisory_singleton_that_stops_cleans_up_before_the_next_one_begins(network, leaves):
+    running, starts = [], []
+
+    async def app(cluster):
+        async def job(token):
+            starts.append(len(running))
+            running.append(cluster)
+            try:
+                await forever()
+            finally:
+                await asyncio.sleep(0.5)
+                running.remove(cluster)
+
+        async with rapid.singleton(cluster, job, exclusive=False):
+            await forever()
+
+    apps = {member: network.spawn(member, app(member)) for member in await network.start(3)}
+    await asyncio.sleep(20)
+    [owner], starts[:] = running, []
+    await owner.leave() if leaves else apps[owner].cancel()
+    await network.until(lambda: starts, timeout=0.9)
+    assert starts == [0]
