@@ -38,8 +38,9 @@ class HandOff(Generic[Key]):
             if term.started and job.drain is not None and (job.handle is not None or not term.returned):
                 term.draining = True
                 draining = term.spawn(self._drain(term, job.drain))
-                if job.outlasts_moves and self._block.stays:
+                if job.outlasts_moves and term.loss is not None:
                     await self._wait_while_staying(term, draining)
+                    term.loss.limit = min(term.loss.limit, clock() + job.lease + job.handoff)
                 deadline = clock() + job.handoff_timeout
                 drained = await self._wait(term, [draining], deadline)
                 if not (drained and await self._finish_calls(term, deadline)):
