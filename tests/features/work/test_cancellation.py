@@ -505,7 +505,7 @@ def test_a_clean_up_may_wait_for_a_shielded_task_as_the_manual_does_for_a_thread
             await asyncio.wait([sending])
             closed[:] = [sending.result()]
 
-    play(kind, body)
+    play(kind, body, cancel_tasks=False)
     assert closed == [True]
 
 
@@ -709,7 +709,7 @@ async def test_a_task_of_the_process_survives_although_it_has_ignored_a_cancella
         await forever()
 
     member = await network.add()
-    async with rapid.shards(member, 1, run):
+    async with rapid.shards(member, 1, run, cancel_tasks=False):
         await network.until(lambda: tasks)
         await asyncio.sleep(1)
         network.suspend(member)

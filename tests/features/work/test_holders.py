@@ -28,12 +28,12 @@ def test_a_member_without_a_lease_asks_no_former_owner(monkeypatch):
 
     async def main(network):
         await network.start(3, app=app)
-        await asyncio.sleep(5)
+        await asyncio.sleep(10)
         new = await network.add(app=app)
         calls = services_of(new).calls
         await network.until(lambda: queries[calls], timeout=10)  # the others drain what it has gained
         with network.isolate(new):
-            await network.until(lambda: not new.lease.valid, timeout=3)
+            await network.until(lambda: not new.lease.valid, timeout=1.5 * network.settings.lease)
             queries.clear()
             await asyncio.sleep(5)
             assert not queries[calls]

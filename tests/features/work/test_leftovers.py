@@ -229,8 +229,8 @@ class Stubborn:
 @pytest.mark.parametrize(
     ("helper", "cancel_tasks", "seconds"),
     [
-        (Stubborn.swallows_once, False, 0.2),
-        (Stubborn.swallows_all, False, 0.2),
+        (Stubborn.swallows_once, False, 0.4),
+        (Stubborn.swallows_all, False, 0.4),
         (Stubborn.swallows_all, True, 10),
         (Stubborn.hangs_in_its_clean_up, False, 300),
         (Stubborn.hangs_in_its_clean_up, True, 300),

@@ -46,7 +46,7 @@ def led_by(clusters: list[Cluster]) -> Cluster:
 
 @asynccontextmanager
 async def members(
-    network: Any, count: int, ledger: Ledger, **settings: float
+    network: Any, count: int, ledger: Ledger | None = None, **settings: float
 ) -> AsyncIterator[list[Cluster]]:
     """Members that agree, each with its singleton."""
     async with AsyncExitStack() as stack:
@@ -56,11 +56,15 @@ async def members(
                 network.address(),
                 seeds=[clusters[0].endpoint] if clusters else [],
                 settings=Settings.local(**settings),
+                bootstrap_expect=1,
             )
             clusters.append(await stack.enter_async_context(cluster))
-            await stack.enter_async_context(rapid.singleton(cluster, ledger.job(cluster), exclusive=False))
+            if ledger is not None:
+                await stack.enter_async_context(
+                    rapid.singleton(cluster, ledger.job(cluster), exclusive=False)
+                )
         for cluster in clusters:
-            await cluster.wait_for(count, timeout=15)
+            await cluster.wait_for(count, predicate=lambda view: not ledger or len(view.offers) == count)
         yield clusters
 
 
@@ -124,7 +128,7 @@ class ExclusiveJob:
 
 @asynccontextmanager
 async def exclusive_job(network: Any) -> AsyncIterator[ExclusiveJob]:
-    async with members(network, 3, Ledger()) as clusters:
+    async with members(network, 3) as clusters:
         job = ExclusiveJob(clusters)
         for block in job.blocks.values():
             await block.__aenter__()
@@ -220,7 +224,7 @@ async def test_a_member_whose_exclusive_work_fails_does_not_wait_for_others(netw
     async def fail(token: FencingToken) -> None:
         raise ValueError("the work is not possible")
 
-    async with members(network, 3, Ledger()) as clusters:
+    async with members(network, 3) as clusters:
         leader = led_by(clusters)
         with pytest.raises(ValueError, match="not possible"):
             async with rapid.singleton(leader, fail, retry=None):

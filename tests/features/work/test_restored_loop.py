@@ -17,7 +17,7 @@ def is_patched():
     return bool({"call_soon", "call_at", "call_later", "create_task"} & set(vars(asyncio.get_running_loop())))
 
 
-async def work_once(cluster, **options):
+async def work_once(cluster, *, cancel_tasks=False):
     """Return the context of exclusive work that has ended."""
     contexts = []
 
@@ -25,7 +25,7 @@ async def work_once(cluster, **options):
         contexts.append(copy_context())
         await asyncio.Future()
 
-    async with rapid.singleton(cluster, run, **options):
+    async with rapid.singleton(cluster, run, cancel_tasks=cancel_tasks):
         await until(lambda: contexts)
     return contexts.pop()
 

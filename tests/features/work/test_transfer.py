@@ -139,7 +139,7 @@ async def test_a_failover_does_not_wait_for_the_drain_of_another_block(network, 
     await network.until(lambda: victim.endpoint not in client.member.view)
     lost, seconds = await client.add()
     assert lost > 0
-    assert seconds < 2.5
+    assert seconds < 1.25 * network.settings.lease
     assert not ending.done(), "the drain lasts"
 
 
@@ -158,7 +158,7 @@ async def test_a_failover_does_not_wait_for_a_former_owner_that_has_handed_off(n
     await client.expect_all()
     await network.crash(victim)
     await network.until(lambda: victim.endpoint not in client.member.view)
-    assert (await client.add())[1] < 2.5
+    assert (await client.add())[1] < 1.25 * network.settings.lease
     assert not ending.done()
 
 
@@ -172,7 +172,7 @@ async def test_a_crash_during_a_hand_off_costs_one_lease(network, side):
     await asyncio.sleep(0.9)
     await network.crash(victim, silent=True)
     await network.until(lambda: victim.endpoint not in client.member.view)
-    assert (await client.add())[1] < 2.5
+    assert (await client.add())[1] < 1.25 * network.settings.lease
     ending.cancel()
 
 
