@@ -25,8 +25,8 @@ def view_of(size, voters=None, first=0):
 class Asker:
     """The last member of a view, with a lease from time 0. Members are numbered in the keepers' order."""
 
-    def __init__(self, size=30, voters=None, *, has_lease=True):
-        self.own = OwnLease(named(size - 1).endpoint, T, Random(1))
+    def __init__(self, size=30, voters=None, *, has_lease=True, duration=T):
+        self.own = OwnLease(named(size - 1).endpoint, duration, Random(1))
         self.own.begin(view_of(size, voters), Cut.of(), 0.0)
         self.own.use(True, 0.0)
         self.requests = {}
@@ -65,6 +65,14 @@ def test_each_step_adds_a_keeper_and_the_last_call_all_that_remain():
         (0.55, [3], 1),
         (0.6, [0, 4, 5, 6, 7], 3),
     ]
+
+
+def test_all_times_grow_with_the_lease():
+    def list_attempts(duration):
+        asker = Asker(duration=duration)
+        return [(asker.ask(), asker.now / duration) for _ in range(8)]
+
+    assert list_attempts(4 * T) == list_attempts(T)
 
 
 @pytest.mark.parametrize(("keeper", "most"), [(0, 3), (2, 3), (3, 8)])
@@ -151,7 +159,7 @@ def test_neither_a_neighbour_nor_a_keeper_that_answers_second_becomes_the_stand_
     assert asker.ask(0.65)[0] == [0]
 
 
-@pytest.mark.parametrize("voters", [5, 20, 30])
+@pytest.mark.parametrize("voters", [5, 12, 16, 20, 30])
 def test_neighbours_are_asked_in_turn_and_those_furthest_from_the_keepers_first(voters):
     asker = Asker(30, voters, has_lease=False)
     subjects = {NUMBERS[one] for one in view_of(30).subjects(named(29).endpoint)} - {0}
