@@ -9,6 +9,7 @@ import pytest
 
 import rapid
 from rapid._member.runtime.services import services_of
+from rapid.protocol.lease.offers import is_idle
 from rapid.testing import virtual
 
 from .service import forever
@@ -211,3 +212,13 @@ async def test_an_advisory_singleton_that_stops_cleans_up_before_the_next_one_be
     await owner.leave() if leaves else apps[owner].cancel()
     await network.until(lambda: starts, timeout=0.9)
     assert starts == [0]
+
+
+@virtual
+async def test_placement_skips_a_member_that_has_ended_its_shards_and_still_offers_to_solve(network):
+    member = await network.add()
+    async with rapid.singleton(member, lambda token: forever()):
+        async with rapid.shards(member, 1, lambda *_: forever()) as block:
+            await network.until(lambda: block.running)
+            assert not is_idle(member.me)
+        await network.until(lambda: is_idle(member.me), timeout=1)
