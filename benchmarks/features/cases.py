@@ -20,7 +20,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
 from importlib.util import find_spec
 from itertools import count
-from typing import Any
+from typing import Any, cast
 
 import rapid
 from rapid import blocking
@@ -88,13 +88,15 @@ class Scene(AsyncExitStack):
 
     async def repeat(self, operation: str, function: Callable[[], object], times: int = 1) -> None:
         """Record the CPU time of a function that performs an operation so many times."""
-        await finish(function())
+        is_awaited = inspect.isawaitable(first := function())
+        await finish(first)
         self.lap()
         done = 0
         while time.process_time() < self.began + WINDOW:
             for _ in range(batch := done // 4 + 1):  # reading the clock costs more than some operations
-                if (result := function()) is not None:
-                    await finish(result)
+                result = function()
+                if is_awaited:
+                    await cast("Any", result)
             done += batch
         self.lap(operation, done * times)
 
@@ -120,6 +122,21 @@ async def views(scene: Scene, size: int) -> None:
     await scene.repeat("is_leader", first.is_leader)
     await scene.repeat("build a ring", lambda: rapid.HashRing(view.members))
     await scene.repeat("a key's owner", lambda: view.ring().owner("user:42"))
+
+
+@case(2, "servers")
+async def client(scene: Scene, size: int) -> None:
+    first, *_ = await scene.start(size)
+    await scene.enter(scene.api.messages(first, "echo", echo))
+    scene.lap()
+    member = await scene.enter(scene.api.Cluster(LOCAL, seeds=[first.endpoint], client=True))
+    scene.lap("join as a client")
+    peers = await scene.enter(scene.api.messages(member, "echo"))
+    await scene.repeat("call a server", lambda: peers.call(first.endpoint, b"request"))
+    pool = await scene.enter(member.pool(str))
+    scene.lap("fill a pool")
+    await scene.repeat("pick in turn", pool.pick)
+    await scene.repeat("pick by key", lambda: pool.pick("user:42"))
 
 
 @case(2000, "keys")
