@@ -2,11 +2,13 @@
 
 import asyncio
 import pickle
+from dataclasses import replace
 
 import pytest
 
 import rapid
 from rapid import discovery
+from rapid.protocol.admission import replies
 from rapid.testing import virtual
 
 
@@ -146,6 +148,28 @@ async def test_a_client_that_is_the_first_seed_founds_nothing_even_by_force(netw
     await network.until(lambda: not client.status.is_ready)
     with pytest.raises(rapid.QuorumError, match="a client founds no cluster"):
         await client.force_new_cluster()
+
+
+@virtual
+async def test_a_client_refuses_seeds_that_do_not_know_clients(network):
+    await network.start(2)
+    reply = replies.safe_to_join
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(replies, "safe_to_join", lambda *given: replace(reply(*given), knows_clients=False))
+        await network.add(votes=False)
+        with pytest.raises(rapid.JoinError, match="release 0.12.0, which has no clients"):
+            await network.add(client=True)
+
+
+@virtual(seeds=2)
+async def test_clients_can_start_before_their_servers(network):
+    seeds = [network.address() for _ in range(3)]
+    options = {"seeds": seeds, "bootstrap_expect": None}
+    early = asyncio.gather(*(network.add(client=True, **options) for _ in range(12)))
+    await asyncio.sleep(3)
+    servers = await asyncio.gather(*(network.add(seed, **options) for seed in seeds))
+    clients = await early
+    await network.until(lambda: agree(servers, clients))
 
 
 @virtual
