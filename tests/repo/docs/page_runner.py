@@ -86,13 +86,15 @@ class PageRunner:
         program = self.here / f"line{block.line}.py"
         program.write_text(self.moved_keys(block.code), encoding="utf-8")
         path = (Path(rapid.__file__).parents[1], ENGINES)
+        words = self.moved_keys(arguments).split()
+        variables = os.environ | dict(word.split("=", 1) for word in words if word.startswith("RAPID_"))
         process = await asyncio.create_subprocess_exec(
             sys.executable,
             program,
-            *self.moved_keys(arguments).split(),
+            *(word for word in words if not word.startswith("RAPID_")),
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, path)), "PYTHONUNBUFFERED": "1"},
+            env={**variables, "PYTHONPATH": os.pathsep.join(map(str, path)), "PYTHONUNBUFFERED": "1"},
         )
         printed = ""
         try:

@@ -44,7 +44,7 @@ async def test_the_guides_program_reports_on_one_member(
 
 @virtual
 async def test_the_guides_counter_answers_calls(network: VirtualNetwork, guide: dict[str, Any]) -> None:
-    cluster = rapid.Cluster(network.address(), settings=rapid.Settings.local())
+    cluster = rapid.Cluster(network.address(), bootstrap_expect=1, settings=rapid.Settings.local())
     async with cluster, guide["create_counters"](cluster) as counters:
         assert [await guide["count"](counters, "ann") for _ in range(2)] == [1, 2]
 
@@ -61,7 +61,13 @@ async def test_the_guides_counter_answers_calls(network: VirtualNetwork, guide: 
 def test_the_copies_of_a_program_reunite_after_their_only_seed_has_restarted(
     page: str, function: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    program = defined_by(page, '"__main__"', f"async def {function}", print=lambda *_, **__: None)[function]
+    run = defined_by(page, '"__main__"', f"async def {function}", print=lambda *_, **__: None)[function]
+    monkeypatch.setenv("RAPID_BOOTSTRAP_EXPECT", "1")
+
+    async def program(listen, seed=None):
+        monkeypatch.setenv("RAPID_LISTEN", listen)
+        monkeypatch.setenv("RAPID_SEEDS", seed or listen)
+        await run(*((listen, seed or listen) if page == "leaders-and-shards.md" else ()))
 
     async def main(network: VirtualNetwork) -> None:
         # simulated processes receive no signals

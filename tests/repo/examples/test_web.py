@@ -64,7 +64,7 @@ async def test_a_clean_stop_finishes_slow_work(network):
 async def test_the_singleton_of_the_guide_runs_once_and_moves(network):
     source, lines = (block.code for block in python(ROOT / "docs/guides/fastapi.md")[:2])
     running, names = [], {}
-    exec(source.partition("logging.basicConfig")[0] + lines, names)
+    exec(source.partition("logging.basicConfig")[0].replace("peers=c", "reports, peers=c") + lines, names)
 
     async def report(token):
         running.append(token)
@@ -80,6 +80,7 @@ async def test_the_singleton_of_the_guide_runs_once_and_moves(network):
         assert len(running) == 1
         await network.stop(server)
         await network.restart(server)
+    assert {response.status_code for response in await ask_all(servers[0])} == {200}
 
 
 @pytest.fixture

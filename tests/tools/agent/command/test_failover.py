@@ -68,7 +68,8 @@ async def test_a_schedule_starts_no_tick_twice_and_skips_none(programs, tmp_path
     seeds = free_endpoints(3)
 
     def start(number):
-        return programs.start(sys.executable, "report.py", seeds[number], *seeds)
+        variables = {"RAPID_LISTEN": seeds[number], "RAPID_SEEDS": ",".join(seeds)}
+        return programs.start(sys.executable, "report.py", env=os.environ | variables)
 
     def ticks():
         # the last line may be in the middle of being printed
