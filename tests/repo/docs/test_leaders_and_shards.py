@@ -23,9 +23,11 @@ def guide() -> dict[str, Any]:
 
 @virtual
 async def test_the_guides_program_reports_on_one_member(
-    network: VirtualNetwork, guide: dict[str, Any], capsys: pytest.CaptureFixture[str]
+    network: VirtualNetwork, guide: dict[str, Any], capsys: pytest.CaptureFixture[str], monkeypatch
 ) -> None:
-    program = asyncio.create_task(guide["lead"](network.address()))
+    monkeypatch.setenv("RAPID_LISTEN", network.address())
+    monkeypatch.setenv("RAPID_BOOTSTRAP_EXPECT", "1")
+    program = asyncio.create_task(guide["lead"]())
     said = ""
 
     def has_reported() -> bool:
@@ -67,7 +69,7 @@ def test_the_copies_of_a_program_reunite_after_their_only_seed_has_restarted(
     async def program(listen, seed=None):
         monkeypatch.setenv("RAPID_LISTEN", listen)
         monkeypatch.setenv("RAPID_SEEDS", seed or listen)
-        await run(*((listen, seed or listen) if page == "leaders-and-shards.md" else ()))
+        await run()
 
     async def main(network: VirtualNetwork) -> None:
         # simulated processes receive no signals
