@@ -12,7 +12,15 @@ from rapid.consensus.quorum import classic_quorum
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import at_least_there
-from rapid.protocol.lease.keeper import ASK_AGAIN_AFTER, FRESH, LONGEST_ROUND, SPARE, LeaseKeeper, Sends
+from rapid.protocol.lease.keeper import (
+    ASK_AGAIN_AFTER,
+    FRESH,
+    LONGEST_ROUND,
+    SPARE,
+    WINDOW,
+    LeaseKeeper,
+    Sends,
+)
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseQuery
 from tests.protocol.fakes import CLUSTER, named
 
@@ -248,3 +256,27 @@ def test_voters_that_missed_a_query_long_ago_and_were_not_asked_again_are_not_ov
         kept.grant(*voters[6 if second == 1 else 0 :], number=101 + second, now=second)
         verdicts.append(kept.keeper.lacks_fast_quorum(second + 0.5, patience=1))
     assert verdicts == [True] * 6 + [False] * 3
+
+
+def test_few_members_are_queried_at_once_and_each_answer_lets_one_more_go() -> None:
+    kept = Kept(3, 3 * WINDOW)
+    first = asked(kept.keeper.request(kept.one, 1, 0.0))
+    assert len(first) == 2 + WINDOW
+    assert asked(kept.grant(*first[:2], number=101, now=0.0)) == [], "the voters were beyond the limit"
+    assert len(asked(kept.grant(first[2], number=101, now=0.0))) == 1
+
+
+@pytest.mark.parametrize(("quiet", "more"), [(0.4 * PAUSE, 0), (0.6 * PAUSE, WINDOW)])
+def test_unanswered_queries_make_room_only_when_no_messages_come(quiet: float, more: int) -> None:
+    kept = Kept(3, 3 * WINDOW)
+    first = asked(kept.keeper.request(kept.one, 1, 0.0))
+    kept.grant(*first[:2], number=101, now=PAUSE - quiet)
+    assert len(asked(kept.keeper.wake(PAUSE))) == more
+
+
+def test_members_learn_that_all_have_installed_the_view_only_when_the_last_has() -> None:
+    kept = Kept(3)
+    kept.keeper.request(kept.one, 1, 0.0)
+    kept.grant(kept.me, number=101, now=0.0)
+    assert not leases(kept.grant(kept.one, number=101, now=0.0, released=False))[kept.one].installed
+    assert leases(kept.grant(kept.other, number=101, now=0.0))[kept.one].installed

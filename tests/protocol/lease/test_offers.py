@@ -135,3 +135,13 @@ def test_an_invalid_or_inflating_packed_value_offers_nothing():
     for text in ("", '"', "abcde", *(b85encode(zlib.compress(data)).decode() for data in (b"\xff", huge))):
         assert read_offers({PACKED_OFFERS: text}) == ()
     assert read_offers({}) == ()
+
+
+@pytest.mark.parametrize(("own", "label"), [(2.0, 2.0), (4.0, 2.0), (5.0, 5.0)])
+def test_the_default_leases_of_both_releases_have_one_label_until_a_member_offers_work(own, label):
+    durations = Durations(own)
+    assert (durations.held, durations.label) == (own, label)
+    durations.follow(configuration(member(1)), 0.0)
+    assert (durations.held, durations.label) == (own, label)
+    durations.follow(configuration(member(1), member(2, 4.0)), 0.0)
+    assert (durations.held, durations.label) == (4.0, 4.0)
