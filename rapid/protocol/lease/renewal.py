@@ -15,7 +15,8 @@ this, with times as fractions of a lease, counted from the grants of its present
 A member never has to tell a slow keeper from a dead one: whoever answers first serves it. It stops at the
 first ``KEEPERS`` voters, so a delay can multiply the load only by that number. Only while it hears nothing
 from any of them does it go on to ``MOST_KEEPERS``. A member that begins late, after a pause or a view change,
-asks the neighbours at once, and makes its last call a moment later.
+asks the neighbours at once, and makes its last call a moment later. It spares itself that moment if it was
+already waiting in vain in the last view.
 """
 
 from __future__ import annotations
@@ -68,6 +69,8 @@ class Renewal:
         """When a keeper last answered it."""
         self.attempts = 0
         """The number of attempts since the last answer."""
+        self._follows_silence: bool = last is not None and last.attempts > 0
+        """Whether the attempts of the last view have remained unanswered."""
         self._began = inf
         self._was_paused = False
         """Whether they began after a pause, so that the messages that were read lately may be old."""
@@ -89,10 +92,13 @@ class Renewal:
         """
         is_last_call = until - LAST_CALL * self._duration <= now < until
         lately = now - LONGEST_ROUND * self._duration
+        is_heard = max(self._queried_at, self._answered_at) > lately
         if not self.attempts:
             self._began, self._reach, self._was_paused = now, 1, due < lately
+            if self._follows_silence and is_last_call and not is_heard:
+                self._reach = MOST_KEEPERS
+            self._follows_silence = False
         elif not is_excused:
-            is_heard = max(self._queried_at, self._answered_at) > lately
             limit = KEEPERS if is_heard and not (self._was_paused and is_last_call) else MOST_KEEPERS
             self._reach = limit if is_last_call else min(self._reach + 1, limit)
         wanted = self._keepers[: self._reach] if self._reach > 1 else [self._view.first_voter]

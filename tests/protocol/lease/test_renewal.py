@@ -194,3 +194,14 @@ def test_a_lease_that_is_given_up_and_used_again_is_requested_anew():
     assert asker.own.due == inf
     asker.own.use(True, 0.02)
     assert asker.ask() == ([0], [])
+
+
+@pytest.mark.parametrize("reason", [None, "had not asked", "early", "queried"])
+def test_a_view_change_does_not_delay_the_last_call_of_a_member_that_has_heard_nothing(reason):
+    asker, now = Asker(), 0.5 if reason == "early" else 0.65
+    if reason != "had not asked":
+        asker.ask()
+    if reason == "queried":
+        asker.own.on_queried(named(0).endpoint, now)
+    asker.own.begin(view_of(30), Cut.of(), now)
+    assert asker.ask(now)[0] == ([0] if reason else list(range(8)))
