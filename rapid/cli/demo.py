@@ -11,8 +11,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from rapid._base.listing import list_some
 from rapid._member.parsing import duration
-from rapid._tools.agent.fleet import AgentProcess, Fleet, Overdue, named
+from rapid._tools.agent.fleet import AgentProcess, Fleet, Overdue
 from rapid._tools.agent.forking import fork_server
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.signals import call_at, ending_signals
@@ -195,7 +196,7 @@ class Demo:
         victims = self.rng.sample(self.fleet.agents[self.voters or 0 :], self.kills)
         survivors = [agent for agent in self.fleet.agents if agent not in victims]
         self.display.phase(
-            f"SIGKILL to {named(victims, most=self.kills)}" if victims else "no process is killed"
+            f"SIGKILL to {list_some(victims, most=self.kills)}" if victims else "no process is killed"
         )
         killed = time.time()
         for victim in victims:
@@ -208,7 +209,9 @@ class Demo:
         def starting() -> list[AgentProcess]:
             return [agent for agent in self.fleet.agents if not agent.is_ready]
 
-        await self._wait_for(lambda: len(starting()) <= all_but, lambda: f"not ready: {named(starting())}")
+        await self._wait_for(
+            lambda: len(starting()) <= all_but, lambda: f"not ready: {list_some(starting())}"
+        )
 
     async def _wait_for_agreement(self, agents: Sequence[AgentProcess]) -> None:
         """Wait until the view of each of these agents has as many members as there are agents."""

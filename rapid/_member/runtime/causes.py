@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
+from rapid._base.listing import list_some
 from rapid._member.transport.handshake import CLOSED, CLOSED_UNEXPLAINED, is_tls_mismatch
 from rapid._member.transport.reachability import Outage, Refusal
 from rapid.overlay.member import Endpoint
@@ -12,8 +13,6 @@ from rapid.protocol.frozen_texts import find_required_setting
 from rapid.protocol.reasons import Cause, Reason, combine, get_causes
 from rapid.views.status import MemberState, MemberStatus
 
-NAMED = 5
-"""The most peers that one sentence names."""
 REMOVAL_REASONS = {
     "silent": "it did not answer probes",
     "refused": "its host refused connections",
@@ -157,9 +156,3 @@ def explain_silence(me: Endpoint) -> str:
 def list_failures(failures: Mapping[Endpoint, str]) -> str:
     """Return a text that names the first few peers, each with the error of its connection."""
     return list_some(f"{peer} ({failures[peer]})" for peer in sorted(failures))
-
-
-def list_some(items: Iterable[object]) -> str:
-    """Return a text that names the first ``NAMED`` items, and counts the others."""
-    names = [str(item) for item in items]
-    return ", ".join(names[:NAMED]) + (f" and {len(names) - NAMED} more" if len(names) > NAMED else "")

@@ -19,6 +19,7 @@ import logging
 from math import ceil, inf
 from typing import TYPE_CHECKING
 
+from rapid._base import listing
 from rapid._base.log import log
 from rapid._member.process import reloaders
 from rapid._member.process.clock import clock
@@ -298,7 +299,7 @@ class Watchdog:
             self.feed.conditions.problems.pop("silent", None)
             return
         self.feed.conditions.problems["silent"] = reason = (
-            f"the witness lists {causes.list_some(silent)}, where nothing answers or refuses connections, so"
+            f"the witness lists {listing.list_some(silent)}, where nothing answers or refuses connections, so"
             " exclusive work may not resume after an outage; list only the members, by narrower labels or by"
             " the name of their port"
         )
@@ -398,7 +399,7 @@ class Watchdog:
             is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
             self.lease.is_warming_up = is_young and not self._was_cleared
             errors = causes.list_errors(self.driver.seed_errors())
-            failures = [error for error in errors if Cause.LOOKUP in get_causes(error)][: causes.NAMED]
+            failures = [error for error in errors if Cause.LOOKUP in get_causes(error)][: listing.NAMED]
             return combine(Reason(f"no exclusive work runs here, because {obstacle}", obstacle), *failures)
         self._was_cleared = True
         since = max(self._could_work_since, self.driver.stalls.pause.ended_at)
@@ -410,7 +411,9 @@ class Watchdog:
         for block in lock_blocks(self.lease.work):
             unheard = sorted(peer for peer in block.list_unheard() if peer in self.unreachable)
             if unheard and view is not None and find_grantor(view, block.name) == self.driver.transport.me:
-                return f"no member gets a lock: this new grantor must first reach {causes.list_some(unheard)}"
+                return (
+                    f"no member gets a lock: this new grantor must first reach {listing.list_some(unheard)}"
+                )
             if view is not None and now - max(since, block.polled_at) > limit:
                 grantor = find_grantor(view, block.name) or "which is not chosen yet"
                 return (

@@ -10,10 +10,11 @@ import subprocess
 import sys
 from asyncio.subprocess import PIPE, Process
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from types import TracebackType
 from typing import IO, Self
 
+from rapid._base.listing import list_some
 from rapid._base.system.processes import KILL, signal_group, suspend_group
 from rapid._member.configuration.sources import configures
 from rapid._tools.agent.forking import ForkedProcess, ForkServer
@@ -226,7 +227,7 @@ class Fleet:
         """Wait until a condition holds for each agent. Raises like :meth:`until`, naming the late agents."""
 
         def late() -> str:
-            return f"{missing}: {named(f'{a} (size {a.size})' for a in agents if not condition(a))}"
+            return f"{missing}: {list_some(f'{a} (size {a.size})' for a in agents if not condition(a))}"
 
         await self.until(lambda: all(condition(agent) for agent in agents), within, late)
 
@@ -274,13 +275,6 @@ class Fleet:
         finally:
             # callers that wait must also notice the end of the output
             self._news.set()
-
-
-def named(agents: Iterable[object], most: int = 5) -> str:
-    """Join the names of up to ``most`` processes for a message, and count the rest."""
-    names = [str(agent) for agent in agents]
-    more = f" and {len(names) - most} more" if len(names) > most else ""
-    return ", ".join(names[:most]) + more
 
 
 async def _gather(stream: asyncio.StreamReader | None, lines: deque[str]) -> None:

@@ -17,7 +17,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from rapid._tools.agent.fleet import AgentProcess, Fleet, Overdue, named
+from rapid._base.listing import list_some
+from rapid._tools.agent.fleet import AgentProcess, Fleet, Overdue
 from rapid._tools.agent.reports import Report
 from rapid._tools.bench.network import Network
 from rapid.cli.demo import AT_ONCE
@@ -117,7 +118,7 @@ class AgentCluster:
             apart = self.apart()
             waited = max(map(waiting, self.agents))
             return (
-                f"no cluster of {len(self.hosts)} at {named(apart)}; {last_words(apart)}"
+                f"no cluster of {len(self.hosts)} at {list_some(apart)}; {last_words(apart)}"
                 f"{story(self.agents, self._began)}\n  one waited {waited:.1f} s for a processor"
             )
 
@@ -164,7 +165,7 @@ def story(agents: Sequence[AgentProcess], since: float) -> str:
     lines = []
     for content, sources in reports.items():
         first, last = min(at for at, _ in sources), max(at for at, _ in sources)
-        who = named((agent for _, agent in sources), most=3)
+        who = list_some((agent for _, agent in sources), most=3)
         lines.append((first, f"\n  {first:.3f} s to {last:.3f} s, {len(sources)} ({who}): {content}"))
     return "".join(line for _, line in sorted(lines))
 

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from rapid._tools.agent.fleet import named
+from rapid._base.listing import list_some
 from rapid._tools.bench.network import Direction, between, inbound, outbound
 
 from .cluster import AgentCluster, current, last_words
@@ -109,7 +109,7 @@ async def test_after_a_partition_all_become_one_cluster_again(
     def apart() -> None:
         watch.contained()
         decided = [agent for agent in few if watch.views(agent)]
-        assert not decided, f"views of a minority at {named(decided)}{watch.story()}"
+        assert not decided, f"views of a minority at {list_some(decided)}{watch.story()}"
 
     await watch.until_removed(REMOVAL)
     starved = watch.starved
@@ -128,7 +128,7 @@ async def test_after_a_partition_all_become_one_cluster_again(
         return not cluster.apart() and len(newest) == 1
 
     def missing() -> str:
-        apart = named(cluster.apart())
+        apart = list_some(cluster.apart())
         return f"no view of all {len(cluster.agents)} at {apart}; {last_words(few)}{watch.story()}"
 
     await cluster.until(one_again, REMOVAL, missing)

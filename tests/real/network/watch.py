@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from rapid._tools.agent.fleet import AgentProcess, named
+from rapid._base.listing import list_some
+from rapid._tools.agent.fleet import AgentProcess
 from rapid._tools.agent.reports import Report
 from rapid.cli.agreement import disagreements
 
@@ -46,7 +47,7 @@ class Watch:
         ended = [agent for agent in self.others if agent.ended]
         assert not ended, f"ended: {last_words(ended)}{self.story()}"
         evicted = [a for a in self.others if any(e["t"] > self.since for e in a.events("evicted"))]
-        assert not evicted, f"evicted without a fault: {named(evicted)}{self.story()}"
+        assert not evicted, f"evicted without a fault: {list_some(evicted)}{self.story()}"
 
     def agreed(self) -> None:
         """Raise AssertionError when two agents differ in a view, or one has left out a view."""
@@ -65,7 +66,7 @@ class Watch:
 
         def missing() -> str:
             holding = [agent for agent in self.others if not self.removal(agent)]
-            return f"{named(self.struck)} not removed at {named(holding)}{self.story()}"
+            return f"{list_some(self.struck)} not removed at {list_some(holding)}{self.story()}"
 
         await self.cluster.until(removed, within, missing)
 

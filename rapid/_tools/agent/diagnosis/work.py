@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from rapid._member.runtime.causes import list_some
+from rapid._base.listing import list_some
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
 from rapid._tools.agent.diagnosis.facts import (
     YOUNG,
