@@ -13,6 +13,7 @@ from rapid._base.concurrency.originals import RLock
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop, Task
+    from asyncio import Future as LoopFuture
 
 Result = TypeVar("Result")
 
@@ -66,7 +67,7 @@ def uncancellable_future() -> Future[Any]:
     return future
 
 
-def resolve(future: Future[Result] | None, result: Result) -> None:
+def resolve(future: Future[Result] | LoopFuture[Result] | None, result: Result) -> None:
     """Set the result of a future that is not done yet."""
     if future is not None and not future.done():
         future.set_result(result)

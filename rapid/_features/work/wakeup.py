@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
+from rapid._base.concurrency.futures import resolve
 from rapid._member.process.clock import clock
 
 
@@ -18,14 +19,14 @@ class Wakeup:
     def fire(self) -> None:
         waiters, self._waiters = self._waiters, {}
         for waiter in waiters:
-            _wake(waiter)
+            resolve(waiter, None)
 
     async def wait(self, seconds: float = inf) -> None:
         """Wait until the next :meth:`fire`, for at most so many seconds."""
         loop = asyncio.get_running_loop()
         waiter = loop.create_future()
         self._waiters[waiter] = None
-        timer = None if seconds == inf else loop.call_later(seconds, _wake, waiter)
+        timer = None if seconds == inf else loop.call_later(seconds, resolve, waiter, None)
         try:
             await waiter
         finally:
@@ -40,8 +41,3 @@ class Wakeup:
                 return False
             await self.wait(left)
         return True
-
-
-def _wake(waiter: asyncio.Future[None]) -> None:
-    if not waiter.done():
-        waiter.set_result(None)

@@ -394,12 +394,7 @@ def _views(change: Change) -> int:
 
 def _resolve_soon(loop: asyncio.AbstractEventLoop, waker: asyncio.Future[None]) -> None:
     try:
-        loop.call_soon_threadsafe(_resolve, waker)
+        loop.call_soon_threadsafe(resolve, waker, None)
     except RuntimeError:
         # the loop is closed, so nothing waits on it anymore
         return
-
-
-def _resolve(waker: asyncio.Future[None]) -> None:
-    if not waker.done():
-        waker.set_result(None)
