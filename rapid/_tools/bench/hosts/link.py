@@ -78,7 +78,6 @@ class Link:
         self.name = login.name
         self.failure: str | None = None
         self.listener: Callable[[Event], None] = lambda event: None
-        self._login = login
         self._ids = itertools.count()
         self._pending: dict[int, Future[Reply]] = {}
         self._state = threading.Lock()
