@@ -20,6 +20,7 @@ from math import ceil, inf
 from typing import TYPE_CHECKING
 
 from rapid._base import listing
+from rapid._base.listing import list_some
 from rapid._base.log import log
 from rapid._member.process import reloaders
 from rapid._member.process.clock import clock
@@ -299,7 +300,7 @@ class Watchdog:
             self.feed.conditions.problems.pop("silent", None)
             return
         self.feed.conditions.problems["silent"] = reason = (
-            f"the witness lists {listing.list_some(silent)}, where nothing answers or refuses connections, so"
+            f"the witness lists {list_some(silent)}, where nothing answers or refuses connections, so"
             " exclusive work may not resume after an outage; list only the members, by narrower labels or by"
             " the name of their port"
         )
@@ -411,9 +412,7 @@ class Watchdog:
         for block in lock_blocks(self.lease.work):
             unheard = sorted(peer for peer in block.list_unheard() if peer in self.unreachable)
             if unheard and view is not None and find_grantor(view, block.name) == self.driver.transport.me:
-                return (
-                    f"no member gets a lock: this new grantor must first reach {listing.list_some(unheard)}"
-                )
+                return f"no member gets a lock: this new grantor must first reach {list_some(unheard)}"
             if view is not None and now - max(since, block.polled_at) > limit:
                 grantor = find_grantor(view, block.name) or "which is not chosen yet"
                 return (
