@@ -4,6 +4,7 @@ A comment is seen by nobody who reads the page. It stands right before its block
 
     <!-- context: NAME -->        what tests/repo/docs/contexts.py has under that name is there meanwhile
     <!-- run: ARGUMENTS until TEXT -->   the program runs with these until it has printed that, then Ctrl-C
+    <!-- run: by FILE -->         the program needs others beside it, so that test of this folder runs it
     <!-- output -->               what follows is no commands, but what a program prints
 """
 

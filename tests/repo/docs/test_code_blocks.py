@@ -63,5 +63,8 @@ async def _run(bench: PageRunner, page: str, block: Block, contexts: Any) -> Non
         await bench.run(block)
     if "__main__" in block.code:
         assert "run" in block.said, "it is a program: say before it  <!-- run: ARGUMENTS until TEXT -->"
+        if block.said["run"].startswith("by "):
+            assert Path(__file__).with_name(block.said["run"].removeprefix("by ")).exists()
+            return
         arguments, _, until = block.said["run"].partition("until ")
         await bench.run_program(block, arguments, until)

@@ -2,38 +2,38 @@
 
 import asyncio
 import secrets
-from contextlib import AsyncExitStack
 
-import rapid
 from tests.support.ports import free_endpoints
 from tests.support.waiting import until
 
 from .blocks import ROOT, python
 
 
-async def test_three_hosts_agree_on_the_leader_and_the_owner_and_report_a_removal(monkeypatch):
-    _, subscribe, choose, configure = (block.code for block in python(ROOT / "README.md"))
+async def test_three_hosts_have_one_leader_and_report_a_removal(monkeypatch):
+    addresses, printed, hosts = free_endpoints(3), [], {}
     monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
-    addresses, members, printed = free_endpoints(3), [], []
-    for host, address in zip((5, 6, 7), addresses, strict=True):
-        configure = configure.replace(f"10.0.0.{host}:7400", address)
-    for address in addresses:
-        exec(configure.replace("0.0.0.0:7400", address), names := {"rapid": rapid})
-        members.append(names["cluster"])
+    monkeypatch.setenv("RAPID_SEEDS", ",".join(addresses))
+    code = "".join(block.code for block in python(ROOT / "README.md"))
 
-    def run(code, member):
-        exec(code, {"cluster": member, "print": lambda *words: printed.append(words)})
+    async def host(address):
+        names = {"__name__": "page", "print": lambda *words: printed.append((address, *map(str, words)))}
+        exec(code, names)
+        monkeypatch.setenv("RAPID_LISTEN", address)  # read before the first await
+        await names["serve"]()
 
-    async with AsyncExitStack() as stack:
-        await asyncio.gather(*map(stack.enter_async_context, members))
-        await until(lambda: all(member.view.size == 3 for member in members))
-        for member in members:
-            run(choose, member)
-        assert len({words[:2] for words in printed}) == 2
-        assert sorted(words[2] for words in printed[::2]) == [False, False, True]
+    def leaders():
+        return [address for address, word, *_ in printed if word == "leading"]
 
-        printed.clear()
-        run(subscribe, members[0])
-        await members[1].leave()
-        await until(lambda: ("removed:", members[1].endpoint) in printed)
-        assert set(printed[:3]) == {("joined:", member.endpoint) for member in members}
+    try:
+        hosts = {address: asyncio.create_task(host(address)) for address in addresses}
+        await until(leaders, within=40)
+        await until(lambda: len({words[0] for words in printed}) == 3)
+        leader = leaders()[-1]
+        hosts[leader].cancel()
+        for other in set(addresses) - {leader}:
+            await until(lambda other=other: (other, "joined:", "removed:", leader) in printed)
+        await until(lambda: leaders()[-1] != leader)
+    finally:
+        for task in hosts.values():
+            task.cancel()
+            await asyncio.wait([task])

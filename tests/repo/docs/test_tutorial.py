@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import secrets
 import shlex
 import signal
 import sys
 from asyncio.subprocess import DEVNULL, PIPE, STDOUT, Process
 from contextlib import AsyncExitStack
 from pathlib import Path
+
+from tests.support.ports import free_endpoints
 
 from .blocks import ROOT, blocks, commands, python
 from .page_runner import ADDRESS, PageRunner
@@ -38,7 +41,7 @@ class Terminal:
             self.printed.append((await self.process.stdout.readline()).decode())
 
 
-async def _open(stack: AsyncExitStack, here: Path, command: str) -> Terminal:
+async def _open(stack: AsyncExitStack, here: Path, command: str, **variables: str) -> Terminal:
     program, *arguments = shlex.split(command.removesuffix("&"))
     run = [sys.executable, "-m", "rapid"] if program == "rapid" else [sys.executable]
     process = await asyncio.create_subprocess_exec(
@@ -48,7 +51,7 @@ async def _open(stack: AsyncExitStack, here: Path, command: str) -> Terminal:
         stdin=DEVNULL,
         stdout=PIPE,
         stderr=STDOUT,
-        env={**os.environ, "PYTHONPATH": str(ROOT), "PYTHONUNBUFFERED": "1"},
+        env={**os.environ, "PYTHONPATH": str(ROOT), "PYTHONUNBUFFERED": "1", **variables},
     )
 
     async def end() -> None:
@@ -109,19 +112,35 @@ def test_the_tutorials_program_has_ten_lines() -> None:
     assert not [block for block in blocks(PAGE) if block.language == ""]
 
 
-async def test_the_workers_compress_a_file_also_after_one_has_stopped(tmp_path: Path) -> None:
-    (tmp_path / "worker.py").write_text(python(PAGE)[1].code)
-    (inbox := tmp_path / "inbox").mkdir()
-    async with asyncio.timeout(50), AsyncExitStack() as stack:
-        first = await _open(stack, tmp_path, "python worker.py")
-        for shard in range(6):
-            await first.until(f"took shard {shard}")
-        second = await _open(stack, tmp_path, "python worker.py")
-        assert second.process.stdout is not None
-        assert (await second.process.stdout.readline()).startswith(b"took shard")
-        first.process.send_signal(signal.SIGINT)
-        assert await first.process.wait() == 0
-        (tmp_path / "a.log").write_text("hello")
-        (tmp_path / "a.log").rename(inbox / "a.log")
-        await second.until("compressed a.log")
-    assert [path.name for path in inbox.iterdir()] == ["a.log.gz"]
+def test_the_service_has_forty_lines_and_its_client_ten() -> None:
+    _, service, client = (block.code.splitlines() for block in python(PAGE))
+    assert len(service) <= 40
+    assert len([line for line in client if line]) <= 10
+
+
+async def test_the_client_counts_on_after_a_replica_of_the_service_has_stopped(tmp_path: Path) -> None:
+    for name, block in zip(("service.py", "client.py"), python(PAGE)[1:], strict=True):
+        (tmp_path / name).write_text(block.code)
+    addresses = free_endpoints(6)
+    seeds, servers = addresses[:3], addresses[3:]
+    shared = {"RAPID_SEEDS": ",".join(seeds), "RAPID_SECRET": secrets.token_hex(32)}
+
+    async def count() -> list[bytes]:
+        client = await _open(stack, tmp_path, "python client.py", **shared)
+        printed, _ = await client.process.communicate()
+        assert client.process.returncode == 0, printed
+        return [line for line in printed.splitlines() if line.isdigit()]
+
+    async with asyncio.timeout(55), AsyncExitStack() as stack:
+        replicas = {}
+        for seed, server in zip(seeds, servers, strict=True):
+            command = f"python -m uvicorn service:app --port {server.rpartition(':')[2]}"
+            own = {"RAPID_LISTEN": seed, "RAPID_METADATA": f"url=http://{server}"}
+            replicas[server] = await _open(stack, tmp_path, command, **shared, **own)
+        for server, replica in replicas.items():
+            await replica.until(f"INFO:     Uvicorn running on http://{server} (Press CTRL+C to quit)")
+        assert await count() == [b"1", b"2", b"3"]
+        first = replicas[servers[0]].process
+        first.terminate()
+        await first.wait()
+        assert await count() == [b"4", b"5", b"6"]
