@@ -9,6 +9,9 @@ from collections.abc import Iterator
 from docs.generate import markdown
 from rapid.cli import COMMANDS, whole_parser
 
+Explained = dict[tuple[str, str], str]
+"""For each usage and its text, the first command that has it. Later commands refer to that one."""
+
 
 def sections() -> Iterator[str]:
     """Yield the paragraphs of the page."""
@@ -16,19 +19,22 @@ def sections() -> Iterator[str]:
     yield "`rapid --version` prints the version, and `rapid COMMAND --help` the options of a command."
     rows = ((f"[`rapid {name}`](#rapid-{name})", summary) for name, summary in COMMANDS.items())
     yield markdown.table(("command", "purpose"), rows)
-    yield from _commands(whole_parser(), ["rapid"])
+    yield from _commands(whole_parser(), ["rapid"], {})
 
 
-def _commands(parser: argparse.ArgumentParser, path: list[str]) -> Iterator[str]:
+def _commands(parser: argparse.ArgumentParser, path: list[str], explained: Explained) -> Iterator[str]:
     for action in parser._actions:
         if isinstance(action, argparse._SubParsersAction):
             summaries = {choice.dest: choice.help for choice in action._choices_actions}
             for name, command in action.choices.items():
-                yield from _command(command, [*path, name], summaries.get(name))
+                yield from _command(command, [*path, name], summaries.get(name), explained)
 
 
-def _command(parser: argparse.ArgumentParser, path: list[str], summary: str | None) -> Iterator[str]:
-    yield f"{'#' * len(path)} `{' '.join(path)}`"
+def _command(
+    parser: argparse.ArgumentParser, path: list[str], summary: str | None, explained: Explained
+) -> Iterator[str]:
+    name = " ".join(path)
+    yield f"{'#' * len(path)} `{name}`"
     if text := parser.description or summary:
         yield _escape(text[0].upper() + text[1:].rstrip(".") + ".")
     rows = [
@@ -37,10 +43,23 @@ def _command(parser: argparse.ArgumentParser, path: list[str], summary: str | No
         if action.help != argparse.SUPPRESS
         if not isinstance(action, argparse._HelpAction | argparse._SubParsersAction)
     ]
-    if rows:
-        yield markdown.table(("argument", "meaning"), rows)
-    yield _escape(parser.epilog or "")
-    yield from _commands(parser, path)
+    shared: dict[str, list[str]] = {}
+    for row in rows:
+        shared.setdefault(explained.setdefault(row, name), []).append(row[0])
+    if own := [row for row in rows if explained[row] == name]:
+        yield markdown.table(("argument", "meaning"), own)
+    for first, usages in shared.items():
+        if first != name:
+            yield f"As for {_link(first)}: {', '.join(usages)}."
+    epilog = _escape(parser.epilog or "")
+    first = explained.setdefault(("", epilog), name)
+    is_repeated = first != name and epilog.startswith("Exit status")
+    yield f"Exit status: as for {_link(first)}." if is_repeated else epilog
+    yield from _commands(parser, path, explained)
+
+
+def _link(command: str) -> str:
+    return f"[`{command}`](#{command.replace(' ', '-')})"
 
 
 def _usage(action: argparse.Action) -> str:

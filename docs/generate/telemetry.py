@@ -67,15 +67,27 @@ def sections() -> Iterator[str]:
     yield "### Diagnostic counters"
     yield _tabulate_counters(name for name in COUNTERS if not is_promised_counter(name))
     yield "## Fields"
-    yield "In a log event, a list of more than 20 endpoints ends in one entry such as `480 more`."
+    yield (
+        "An event omits a field that does not apply, such as `remedy`. A list of more than 20 endpoints\n"
+        "ends in one entry such as `480 more`."
+    )
     names = sorted({name for event in events for name in event.fields})
     yield table(("field", "meaning"), ((f"`{name}`", FIELDS.get(name, "")) for name in names))
 
 
 def _tabulate_events(events: Iterable[Logged]) -> str:
+    """Give each event one row, with the levels and fields of all calls that log it."""
+    calls: dict[str, list[Logged]] = {}
+    for one in events:
+        calls.setdefault(one.event, []).append(one)
     rows = (
-        (f"`{event}`", level, ", ".join(f"`{name}`" for name in fields), MEANINGS.get(event, ""))
-        for event, level, fields in events
+        (
+            f"`{event}`",
+            " or ".join(dict.fromkeys(one.level for one in same)),
+            ", ".join(f"`{name}`" for name in sorted({name for one in same for name in one.fields})),
+            MEANINGS.get(event, ""),
+        )
+        for event, same in calls.items()
     )
     return table(("event", "level", "fields", "meaning"), rows)
 
