@@ -33,23 +33,24 @@ def page_of(module: str) -> str:
 
 
 def index() -> Iterator[str]:
-    """Yield the paragraphs of the index, which lists each public name with its summary."""
+    """Yield the paragraphs of the index, which lists each public name, and summarizes the main ones."""
     yield "# Python API"
     yield "Each module has its own page. This index lists the names of all modules."
     yield " · ".join(f"[`{module}`]({page_of(module)})" for module in modules())
     for module in modules():
         yield f"## Module [`{module}`]({page_of(module)})"
         yield _summary(ast.get_docstring(tree(module)))
-        # each row has the name's anchor too, so that a link to api.md#rapidcluster finds that name
-        rows = [
-            (
-                f'<a id="{anchor}"></a>[`{name}`]({page_of(module)}#{anchor})',
-                _summary(public()[module][name].doc),
-            )
+        # each link has the name's anchor too, so that a link to api.md#rapidcluster finds that name
+        links = {
+            name: f'<a id="{anchor}"></a>[`{name}`]({page_of(module)}#{anchor})'
             for name, anchor in _anchors(module).items()
-        ]
-        if rows:
+        }
+        main = [name for name in links if name in contents.FIRST_NAMES and module != "rapid.blocking"]
+        if main:
+            rows = ((links[name], _summary(public()[module][name].doc)) for name in main)
             yield markdown.table(("name", "summary"), rows)
+        if others := [link for name, link in links.items() if name not in main]:
+            yield ", ".join(others)
 
 
 def sections(module: str) -> Iterator[str]:
@@ -67,8 +68,13 @@ def sections(module: str) -> Iterator[str]:
     if aliases := _aliases(names[name] for name in anchors):
         yield "## Types in signatures"
         yield "These names abbreviate the signatures above. They are not meant to be imported."
+        common = _aliases(public()["rapid"].values()) if module != "rapid" else []
+        if shared := [f"`{found.name}`" for found in aliases if found in common]:
+            yield f"[The page of `rapid`](rapid.md#types-in-signatures) explains {', '.join(shared)}."
         yield "\n".join(
-            markdown.item(f"`{_assignment(found)}`", markdown.docstring(found.doc or "")) for found in aliases
+            markdown.item(f"`{_assignment(found)}`", markdown.docstring(found.doc or ""))
+            for found in aliases
+            if found not in common
         )
 
 
@@ -89,7 +95,7 @@ def _aliases(shown: Iterable[Definition]) -> list[Definition]:
         for part in parts
         if isinstance(part.node, Function)
         for node in ast.walk(part.node.args)
-        if isinstance(node, ast.Name) and not node.id.isupper()
+        if isinstance(node, ast.Name) and not node.id.isupper() and not node.id.startswith("_")
     }
     headed = {found for names in public().values() for found in names.values()}
     aliases = (one for one in used - headed if one and one.doc and isinstance(one.node, ast.Assign))
@@ -197,6 +203,8 @@ def _signature(found: Definition, constructor_of: str = "") -> str:
     node = found.node
     assert isinstance(node, Function)
     parameters = [one for one in _parameters(found, node.args) if not _PRIVATE.match(one)]
+    if parameters[-1:] == ["*"]:
+        parameters.pop()
     start, end = f"{constructor_of}(", ")"
     if not constructor_of:
         marks = sorted(_decorators(found, node) & {"classmethod", "staticmethod"})

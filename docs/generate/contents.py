@@ -13,6 +13,7 @@ FIRST_NAMES = (
 """In the order in which a reader needs them. All other names follow alphabetically."""
 
 _HIDDEN_MEMBERS = {
+    "Pool": "__init__",
     "Changes": "__init__ ended put take wake call_when_woken stop_waiting",
     "Cluster": "lease_client",
     "Lease": "__init__",

@@ -14,7 +14,16 @@ ROOT = Path(__file__).parents[2]
 INTERNAL = {
     f"rapid.integrations.{name}"
     for name in (
-        *("channel_queues", "grpc_calls", "metrics", "services", "standing", "startup", "tally"),
+        *(
+            "admin_token",
+            "channel_queues",
+            "grpc_calls",
+            "metrics",
+            "services",
+            "standing",
+            "startup",
+            "tally",
+        ),
         *("topic", "topic_member", "topic_relay"),
     )
 }

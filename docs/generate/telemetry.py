@@ -65,7 +65,11 @@ def sections() -> Iterator[str]:
     yield "### Diagnostic log events"
     yield _tabulate_events(one for one in events if not is_promised_event(one.event))
     yield "### Diagnostic counters"
-    yield _tabulate_counters(name for name in COUNTERS if not is_promised_counter(name))
+    diagnostics = [name for name in COUNTERS if not is_promised_counter(name)]
+    rejections = [name for name in diagnostics if name.startswith("rejected:")]
+    yield _tabulate_counters(name for name in diagnostics if name not in rejections)
+    yield "The reasons of `rejected`, which `rapid/_base/counters.py` spells out, are:"
+    yield ", ".join(f"`{name}`" for name in rejections)
     yield "## Fields"
     yield (
         "An event omits a field that does not apply, such as `remedy`. A list of more than 20 endpoints\n"

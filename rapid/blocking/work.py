@@ -79,26 +79,16 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         cluster: The member, which must have started when the context is entered.
         run: The function to run. It receives the token of the view in which the call began, and a
             ``threading.Event``.
-        role: See :class:`rapid.singleton` for this argument and the following ones.
-        where: Only members for which this returns True are eligible. It is called on the thread of the
-            context.
-        name: The name of the election. Each name has its own owner.
-        stop_on_quorum_lost: Whether ``stop`` is set when the quorum is lost. False needs
-            ``exclusive=False``.
-        retry: Seconds before ``run`` is retried after an exception. The delay doubles with each failure, up
-            to 32 times this value. With None there is no retry, and the context raises the exception on exit.
+        where: Called on the thread of the context.
         grace: With ``exclusive=False``, the seconds that ``run`` may take to return once ``stop`` is set.
-        exclusive: Whether to guarantee that ``run`` runs on at most one member.
         handle: ``handle(payload, token) -> bytes`` answers :meth:`call`, on a thread for each call.
         drain: Takes the same arguments as ``run``, and is called before ``run`` is told to stop.
         save: ``save() -> bytes`` returns the state for the next owner.
         restore: ``restore(state)`` runs before ``run`` and any call.
-        handoff_timeout: Seconds for the last calls, for ``drain`` and for ``save``, each.
-        move_after: The number of failures in a row after which the work moves to another member.
-        hung_after: As for :class:`rapid.shards`. It watches the thread of the context, not the functions.
-        move_when_hung: Whether the work moves to other members after such a hang.
-        successor_timeout: Seconds to keep saved state while no other member has entered the context.
-        oldest: Whether to pick the eligible member that joined first, so that no new member displaces it.
+        retry: With None, the context raises the exception of ``run`` on exit.
+        hung_after: It watches the thread of the context, not the functions.
+
+    The other arguments are those of :class:`rapid.singleton`.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -189,23 +179,17 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
         names: The shards, their number, or the async function that places them, as for
             :class:`rapid.shards`.
         run: The function to run. It receives a shard, the newest view's token and a ``threading.Event``.
-        name: See :class:`rapid.shards` for this argument and the following ones.
         ring: Returns the ring of a view. It is called on the thread of the context.
-        even: Whether to balance shards so that the counts per member differ by at most one.
         handle: ``handle(shard, payload, token) -> bytes`` answers :meth:`call`. Each call has a thread of its
             own, so protect shared state with a lock.
         drain: Takes the same arguments as ``run``, and is called on another thread. ``run`` is told to stop
             only after ``drain`` returns. The ``stop`` event of ``drain`` is set after ``handoff_timeout``.
         save: ``save(shard) -> bytes`` returns the state for the next owner.
         restore: ``restore(shard, state)`` runs before ``run`` and any call.
-        handoff_timeout: Seconds for each of the last calls, ``drain`` and ``save``.
-        retry: Seconds before ``run`` is retried after an exception. The delay doubles with each failure, up
-            to 32 times this value. With None there is no retry: all shards stop, and the context raises the
-            exception on exit.
-        move_after: The number of failures in a row after which the work moves to another member.
-        hung_after: As for :class:`rapid.shards`. It watches the thread of the context, not the functions.
-        move_when_hung: Whether the work moves to other members after such a hang.
-        successor_timeout: Seconds to keep saved state while no other member has entered the context.
+        retry: With None, an exception of ``run`` stops all shards, and the context raises it on exit.
+        hung_after: It watches the thread of the context, not the functions.
+
+    The other arguments are those of :class:`rapid.shards`.
 
     Raises:
         SettingsError: An argument is not valid.

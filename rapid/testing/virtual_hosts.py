@@ -151,8 +151,7 @@ class VirtualHosts(Network):
     ) -> Result:
         """Wait until ``condition()`` returns a true value, for at most ``timeout`` virtual seconds.
 
-        If flap damping keeps a member out meanwhile, its ``rejoin_damping`` is added to the timeout. A wait
-        that needs this extension shows a ``RuntimeWarning``, which is never raised as an error.
+        Flap damping extends the timeout, as in :meth:`Network.until`.
         """
         return await super().until(condition, timeout)
 

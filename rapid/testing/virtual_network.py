@@ -66,8 +66,7 @@ class VirtualNetwork(ConnectionFaults, Network):
 
     **Failures.** An unretrieved exception fails the test even if you keep a reference to its task or cancel
     it later. The printed timeline merges identical events on several hosts, and omits views in which no
-    member changes. Flap damping extends the timeout of a wait, and a wait that needs the extension warns with
-    both times.
+    member changes.
 
     Args:
         settings: The default settings of its members; :meth:`rapid.Settings.lan` unless given.

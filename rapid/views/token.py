@@ -22,7 +22,7 @@ class FencingToken:
 
     Tokens of one cluster are ordered by ``version``. Those of different clusters have no order.
 
-    Each owner of a shard, an exclusive singleton or a lock gets a higher token than all earlier owners in the
+    Each owner of a shard, a singleton or a lock gets a higher token than all earlier owners in the
     same cluster. To fence writes with tokens:
 
     - Store a separate token for each shard, singleton or lock. A new owner stores its token before it reads.

@@ -121,9 +121,7 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             cancel_tasks: Whether to cancel background tasks started in the block before the lock is released
                 or lost. After a loss, tasks that the block's timers create later are cancelled too. By
                 default they all keep running.
-            cleanup_timeout: Seconds to wait for any cancelled task before releasing the lock. By default the
-                release waits 5 minutes for a task that is cleaning up, but only briefly for a task that has
-                swallowed its cancellation. A cancelled body gets at least one lease duration plus 30 s.
+            cleanup_timeout: Seconds to wait for any cancelled task before releasing the lock; see above.
 
         Raises:
             WaitTimeout: The lock was not granted in time. The request is withdrawn.

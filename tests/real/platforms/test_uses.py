@@ -6,6 +6,7 @@ import re
 import socket
 import sys
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
@@ -40,14 +41,14 @@ def test_the_first_program_follows_two_joins_and_a_kill():
         assert len({read_view(member, addresses[1:]) for member in members}) == 1
 
 
-async def test_the_second_program_keeps_a_client_for_each_member():
-    pool = {}
-    async with rapid.Cluster("127.0.0.1:0") as first:
-        define("docs/guides/membership.md", "keep_clients")(first, pool)
-        async with rapid.Cluster("127.0.0.1:0", seeds=[first.endpoint]) as second:
-            client = await until(lambda: pool.get(second.endpoint), within=300)
-        await until(lambda: client.is_closed)
-        assert list(pool) == [first.endpoint]
+async def test_a_pool_keeps_a_client_for_each_member():
+    connect = define("docs/guides/membership.md", "connect")
+    create = partial(rapid.Cluster, "127.0.0.1:0", metadata={"url": "http://127.0.0.1:8001"})
+    async with create() as first, first.pool(connect) as pool:
+        async with create(seeds=[first.endpoint]) as second:
+            client = await until(lambda: pool.get(second.me), within=300)
+        await until(lambda: client.is_closed, within=300)
+        assert list(pool) == [first.me]
 
 
 def test_an_operator_makes_an_agent_leave(tmp_path):

@@ -219,7 +219,7 @@ class Counters(Program):
 class Tenants(Counters):
     async def start(self):
         def create_app(member):
-            guide = defined_by("fastapi.md", "add_middleware")
+            guide = defined_by("tutorial.md", "add_middleware")
             guide["app"].router.lifespan_context = guide["lifespan"](member)
             return guide["app"]
 

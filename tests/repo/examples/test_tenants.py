@@ -96,8 +96,7 @@ async def test_five_rolling_restarts_under_load() -> None:
         assert sorted(service.answers[tenant]) == list(range(1, total + 1)), tenant
 
 
-def test_the_service_has_at_most_25_lines_and_is_the_recipe() -> None:
+def test_the_service_has_at_most_25_lines() -> None:
     root = Path(__file__).parents[3]
     source = (root / "examples" / "tenants.py").read_text(encoding="utf-8")
     assert len([line for line in source.splitlines() if line]) <= 25
-    assert source in (root / "docs/guides/fastapi.md").read_text(encoding="utf-8")

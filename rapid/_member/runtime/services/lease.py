@@ -26,7 +26,7 @@ POLL = 0.02
 class Lease:
     """A time-limited permission to do exclusive work. It never blocks, and can be used on any thread.
 
-    Each shard and exclusive singleton has its own lease, which ``cluster.lease`` returns inside that work.
+    Each shard and singleton has its own lease, which ``cluster.lease`` returns inside that work.
     The lease expires before another member may start the same work, and the library cancels the work in time.
     Call ``lease.check()`` before a step that cannot be undone, and in threads, which cannot be cancelled.
     ``docs/guides/fencing.md`` shows how to write such work.

@@ -138,8 +138,8 @@ class TLS:
         The member derives a certificate authority from ``secret``, and issues itself a certificate that never
         expires. The keys stay in memory.
 
-        Each process derives the same Ed25519 certificate authority from the secret with scrypt, and its own
-        certificate has a P-256 key. A pickled ``TLS`` object contains a private key.
+        The authority is Ed25519, derived with scrypt, and the member's key is P-256.
+        A pickled ``TLS`` object contains a private key.
 
         The library **refuses** these values:
 
