@@ -15,7 +15,7 @@ from rapid._features.work.origin import create_call_context
 from rapid._features.work.steps import unguarded
 from rapid._features.work.supervisor import Supervisor
 from rapid._member.runtime.services import services_of
-from rapid._member.runtime.services.lease_rules import LONGEST, Offer
+from rapid._member.runtime.services.lease_rules import Offer, OutlastingOffer
 from rapid.errors import SettingsError, StateError
 from rapid.views.hashing import Key
 
@@ -97,7 +97,7 @@ class Block(Generic[Key]):
             job.kind, job.name, float(services.settings.lease), items, rule, job.handoff, job.stateful
         )
         if job.outlasts_moves:
-            offer = offer._replace(handoff=LONGEST, hurried=job.handoff)
+            offer = OutlastingOffer.of(offer)
         for other in services.lease.find_blocks(job.kind, job.name).values():
             if offer.stateful or other.stateful or rule != other.rule:
                 raise StateError(f"this member already runs {job}; give each context its own name")

@@ -4,17 +4,17 @@ They have no I/O and are defined in the core, so that the simulator checks the s
 """
 
 from rapid.protocol.lease.drift import at_least
-from rapid.protocol.lease.offers import LONGEST, Offer, is_idle, select_offers
+from rapid.protocol.lease.offers import Offer, OutlastingOffer, is_idle, select_offers
 from rapid.protocol.lease.ownership import GOES_ON, Loss, Ownership
 from rapid.protocol.outputs import LeaseRenewed
 from rapid.protocol.recovery.embargo import embargo_time
 
 __all__ = [
     "GOES_ON",
-    "LONGEST",
     "LeaseRenewed",
     "Loss",
     "Offer",
+    "OutlastingOffer",
     "Ownership",
     "at_least",
     "embargo_time",
