@@ -9,6 +9,7 @@ from xxhash import xxh3_64_intdigest
 
 from rapid._base.arguments import require_bool, require_whole
 from rapid._base.callables import as_async, require_function
+from rapid._base.values import named_in
 from rapid._features.work.assignment import Assignment, ByRing, fingerprint, sort_items
 from rapid._features.work.block import Block, read_lease
 from rapid._features.work.job import Job, choose_handoff_timeout
@@ -26,6 +27,7 @@ COUNT_LIMIT = 1_000_000
 """The most shards of one context."""
 
 
+@named_in("rapid")
 class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with rapid.shards(...)
     """Run functions for each shard that this member owns: ``async with rapid.shards(cluster, 8, run):``.
 
