@@ -24,6 +24,12 @@ _JSON = r'\s*(\[\s*(["\[\]{]|null|$)|\{\s*["}])'
 _NO_ADDRESS = ("None", "null", "<none>")
 """What aws, jq and kubectl print for an instance that has no address yet."""
 _HEADING = r"(?i:ips?|address(es)?|(host)?names?)|HOSTS?|\w*IpAddress|[A-Z_-]+[_-](IP|ADDRESS)"
+_REFERENCE = (
+    r"(arn|vault|ssm|file|secretref|keyvaultref):|[a-z][a-z0-9+-]+://|@Microsoft\.|ENC\[|<path:"
+    r"|(\$\{|\$\(|\{\{)[\w.:/{-]{8}|\$[A-Z][A-Z0-9_]+$|%[A-Z0-9_]+%$"
+    r"|(/(run|etc|var|home|mnt|opt|srv|tmp|usr|root|Users)|~|\.\.?)/[\w./@-]+$|[A-Z]:\\[\w.\\-]+$"
+    r"|.*\b(?i:secrets?)/|.*/(?i:secrets?)\b|(/[a-z0-9_.-]+){3,}$|[\w./-]+\.(txt|key|env|pem|json|ya?ml)$"
+)
 _TRUE, _FALSE = ("true", "yes", "on", "1", "t", "y"), ("false", "no", "off", "0", "f", "n")
 
 
@@ -168,3 +174,8 @@ def parse_ip(host: str) -> IPv4Address | IPv6Address | None:
 def is_loopback(host: str) -> bool:
     """Return whether a host is a loopback address or ``localhost``, without resolving it."""
     return address.is_loopback if (address := parse_ip(host)) else host.lower() == "localhost"
+
+
+def is_reference(text: str) -> bool:
+    """Return whether a text only says where a secret is kept, which is no secret."""
+    return re.match(_REFERENCE, text) is not None

@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 from hmac import compare_digest
 
-from rapid._member.parsing import trim
-from rapid._member.transport.tls.secret_strength import is_reference
+from rapid._member.parsing import is_reference, trim
 from rapid.errors import SettingsError
 
 VARIABLE = "RAPID_ADMIN_TOKEN"

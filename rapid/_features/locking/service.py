@@ -53,7 +53,7 @@ class Service(LockBlock):
         self.services = services_of(cluster)
         self.tasks = TaskReporter(self.services, f"locks {self._name!r}")
         self._started: Future[None] = uncancellable_future()
-        self._ended: Future[None] = uncancellable_future()
+        self.ended: Future[None] = uncancellable_future()
 
     @contextmanager
     def entering(self) -> Iterator[Future[None]]:
@@ -105,9 +105,9 @@ class Service(LockBlock):
 
     def retire(self) -> Future[None]:
         """Begin to exit the context. Return a future that is done when all lock holders have stopped."""
-        if not self._ended.done():
+        if not self.ended.done():
             self._loop.call_soon_threadsafe(self.claims.stop, _ENDED, context=self._context.copy())
-        return self._ended
+        return self.ended
 
     def on_renewed(self, event: LeaseRenewed) -> None:
         self.claims.renew(event)
@@ -141,7 +141,7 @@ class Service(LockBlock):
     def _end(self, error: BaseException | None) -> None:
         """Wake the callers that wait to enter or exit the context, also if the library's thread has ended."""
         self._thread.leave(self._end)
-        for future in (self._ended, self._started):
+        for future in (self.ended, self._started):
             if not future.done():
                 future.set_result(None) if error is None else future.set_exception(error)
         self.claims.stop(_ENDED)
@@ -154,7 +154,7 @@ class Service(LockBlock):
         claims = self.claims
         for block in self.services.lease.work:
             if isinstance(block, Service) and block.name == self._name and block.claims.end:
-                ended = block._ended
+                ended = block.ended
                 ended.add_done_callback(lambda _: claims.changed.fire())
                 await claims.changed.until(lambda: claims.end or ended.done(), inf)  # noqa: B023 - awaited here
         return not claims.end

@@ -60,7 +60,7 @@ class Renewal:
         self._me = me
         self._view = view
         self._duration = duration
-        self.stand_in: Endpoint | None = last and last.stand_in
+        self.stand_in: Endpoint | None = last.stand_in if last else None
         if self.stand_in and self.stand_in not in self._keepers:
             self.stand_in = None
         self._queried_at: float = last._queried_at if last else -inf

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from rapid._member.parsing import decode, trim
-from rapid._member.transport.tls.secret_strength import find_pattern, find_weakness, is_reference
+from rapid._member.parsing import decode, is_reference, trim
+from rapid._member.transport.tls.secret_strength import find_pattern, find_weakness
 from rapid.errors import TLSError
 
 if TYPE_CHECKING:

@@ -18,17 +18,6 @@ _ENGLISH = (
 )
 """Common pairs of letters: they cover nine in ten pairs in English words, and three in ten random pairs."""
 _KEYS = "1234567890 qwertyuiop asdfghjkl zxcvbnm 1qaz 2wsx 3edc 4rfv 5tgb 6yhn 7ujm 1q2w3e4r5t6y7u8i9o0p"
-_REFERENCE = (
-    r"(arn|vault|ssm|file|secretref|keyvaultref):|[a-z][a-z0-9+-]+://|@Microsoft\.|ENC\[|<path:"
-    r"|(\$\{|\$\(|\{\{)[\w.:/{-]{8}|\$[A-Z][A-Z0-9_]+$|%[A-Z0-9_]+%$"
-    r"|(/(run|etc|var|home|mnt|opt|srv|tmp|usr|root|Users)|~|\.\.?)/[\w./@-]+$|[A-Z]:\\[\w.\\-]+$"
-    r"|.*\b(?i:secrets?)/|.*/(?i:secrets?)\b|(/[a-z0-9_.-]+){3,}$|[\w./-]+\.(txt|key|env|pem|json|ya?ml)$"
-)
-
-
-def is_reference(text: str) -> bool:
-    """Return whether a text only says where a secret is kept, which is no secret."""
-    return re.match(_REFERENCE, text) is not None
 
 
 def find_weakness(secret: bytes) -> str | None:
