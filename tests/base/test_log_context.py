@@ -76,7 +76,7 @@ async def test_the_task_of_a_handler_outlives_the_work_that_has_logged(monkeypat
     handle_with(monkeypatch, emit)
     async with (
         Network() as network,
-        rapid.Cluster(network.address(), settings=rapid.Settings.local()) as cluster,
+        rapid.Cluster(network.address(), bootstrap_expect=1, settings=rapid.Settings.local()) as cluster,
         rapid.singleton(cluster, work),
     ):
         await has_begun.wait()

@@ -58,7 +58,7 @@ def test_a_seed_provider_sees_the_context_of_the_start():
     tenant.set("first")
     with blocking.Cluster(ANY, settings=LOCAL) as first:
         tenant.set("second")
-        with blocking.Cluster(ANY, seeds=seeds, settings=LOCAL):
+        with blocking.Cluster(ANY, seeds=seeds, bootstrap_expect=2, settings=LOCAL):
             assert seen == {"second"}
 
 

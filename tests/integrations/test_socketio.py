@@ -59,13 +59,13 @@ async def test_a_script_joins_emits_and_leaves(network):
     assert (server.packets, member.view.size) == (['2["done",1]'], 1)
 
 
-def test_what_cannot_work_is_refused():
+def test_what_cannot_work_is_refused(tmp_path):
     with pytest.raises(rapid.SettingsError, match="use socketio.AsyncServer"):
-        socketio.Server(client_manager=RapidManager("members"))
+        socketio.Server(client_manager=RapidManager(tmp_path))
     for arguments, reason in [
         ({}, "exactly one"),
         ({"directory": "redis://localhost"}, "no broker"),
-        ({"directory": "members", "redis_options": {}}, "redis_options: neither"),
+        ({"directory": tmp_path, "redis_options": {}}, "redis_options: neither"),
         ({"directory": "members", "cluster": print}, "^cluster: .*directory"),
     ]:
         with pytest.raises(rapid.SettingsError, match=reason):

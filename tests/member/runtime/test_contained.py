@@ -243,7 +243,8 @@ async def test_what_a_singleton_runs_may_raise_anything(error: type[BaseExceptio
         with capture_logs() as logs:
             async with rapid.singleton(cluster, run, retry=0.001):
                 await until(lambda: calls == 3)
-        assert [line["event"] for line in logs] == ["a singleton failed and is run again"] * 2
+        events = [line["event"] for line in logs if line["event"] != "view changed"]  # for the offer
+        assert events == ["a singleton failed and is run again"] * 2
 
 
 async def test_a_singletons_condition_that_raises_is_raised_from_its_block() -> None:

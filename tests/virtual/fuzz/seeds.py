@@ -88,7 +88,7 @@ def _overheard() -> list[tuple[object, Message]]:
     for member in members[:3]:
         member.use_lease(True, net.now)
         net.settle(member)
-    net.run(2.0)
+    net.run(30.0)  # the first lease waits for the embargo
     for member in members[:3]:
         member.use_lease(False, net.now)
         net.settle(member)

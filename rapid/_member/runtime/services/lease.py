@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from rapid._member.runtime.services.lease_client import LeaseClient
     from rapid.views.token import FencingToken
 
-__all__ = ["Lease", "current"]
+__all__ = ["Lease", "copy_context_without_work", "current", "guards"]
 
 POLL = 0.02
 """Seconds between two checks of the lease's end in :meth:`Lease.renewed`."""
