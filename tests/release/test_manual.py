@@ -104,3 +104,5 @@ def test_only_the_required_actions_since_the_last_release_are_steps():
     old = "## `m.f`\n```py\ndef f(size: int)\n```\n## `m.k`\n## `run`\n| `--old, --older N` | x |\n"
     new = "## `m.f`\n```py\ndef f()\n```\n## `run`\n"
     assert find_unannounced(old, new, actions) == [("`m.f`", "size"), ("`m.k`", "k"), ("`run`", "--older")]
+    listed = new + "As for [`go`](#go): `--new`, `--older N`.\n"
+    assert find_unannounced(old, listed, actions) == [("`m.f`", "size"), ("`m.k`", "k")]

@@ -29,7 +29,11 @@ def find_names(page):
     for heading, text in re.findall(r"^##+ (.+)\n((?:(?!##+ ).*\n)*)", page, re.MULTILINE):
         signatures = "".join(re.findall(r"^```py\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
         names = re.findall(r"(\w+)(?=: |=|\()", signatures) + re.findall(r"^`.*?([\w-]+)`$", heading)
-        for cell in re.findall(r"^\| `(.+?)` \|", text, re.MULTILINE):
+        cells = re.findall(r"^\| `(.+?)` \|", text, re.MULTILINE)
+        # what needs no explanation of its own is only listed
+        for listed in re.findall(r"^(?:As for .*?\): (?=`)|(?=`rejected:))(.+)$", text, re.MULTILINE):
+            cells += re.findall(r"`(.+?)`", listed)
+        for cell in cells:
             names += re.findall(r"--[\w-]+", cell) or [cell]
         # a heading in prose only groups the names of its page
         found |= {(heading if heading.startswith("`") else "", name) for name in names}
