@@ -127,7 +127,14 @@ class Rounds:
     async def _start(self) -> None:
         if self.cluster.status.view is None:
             self._observe(rapid.ViewGap(await self.cluster.start(), 0))
-            self._lease.enter_context(self.cluster.lease)
+            try:
+                self._lease.enter_context(self.cluster.lease)
+            except rapid.SettingsError:  # its advice names arguments that torchrun lacks
+                raise rapid.SettingsError(
+                    "--rdzv-endpoint",
+                    "a restart of the only endpoint could start the job twice; list three nodes, as"
+                    " a:7400,b:7400,c:7400, or accept that risk with --rdzv-conf bootstrap_expect=1",
+                ) from None
             self.cluster.subscribe(self._observe)
 
     def _observe(self, change: rapid.Change) -> None:

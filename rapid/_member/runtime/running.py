@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from rapid._member.process.environment import Environment
     from rapid._member.runtime.services.calls import Calls
     from rapid.overlay.configuration import Configuration
-    from rapid.overlay.member import NodeId
+    from rapid.overlay.member import Endpoint, NodeId
     from rapid.protocol.node import Node
     from rapid.views.view import View
 
@@ -23,6 +23,7 @@ class RunningMember(Protocol):
     """
 
     founds_alone: bool
+    lone_founder: Endpoint | None
 
     @property
     def node_id(self) -> NodeId: ...

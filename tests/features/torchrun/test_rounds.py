@@ -351,3 +351,12 @@ async def test_one_group_emerges_from_random_arrivals_and_failures(network):
         await asyncio.sleep(network.random.expovariate(0.5))
     await asyncio.sleep(30)
     assert (len(job.ranks()), job.overlaps, job.ended) == (min(3, len(alive)), [], {})
+
+
+@virtual
+async def test_a_single_endpoint_is_told_the_option_of_torchrun(network):
+    job = Job(network, 2, 2, endpoints=1)
+    job.start(0, 1)
+    await network.until(lambda: 0 in job.ended)
+    assert "--rdzv-conf bootstrap_expect=1" in job.ended[0]
+    assert not job.names

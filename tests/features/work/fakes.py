@@ -71,7 +71,7 @@ class Driver:
         self.environment = MACHINE
         self.share_deadline = self.guard_renewals = lambda: None
         self.has_stopped_work = lambda node_id: False
-        self.founds_alone = False
+        self.founds_alone, self.lone_founder = False, None
         self.explain_lapse = lambda: "no renewal came in time"
 
     def call(self, function: Callable[[], object]) -> None:

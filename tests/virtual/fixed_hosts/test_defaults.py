@@ -1,6 +1,7 @@
 """Default arguments never found a second cluster that works beside the first."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -150,3 +151,85 @@ async def test_each_member_says_why_foreign_seeds_stop_its_work(network):
     await asyncio.gather(*(start(network, one, seeds=seeds, cluster_name="new") for one in seeds[:2]))
     await network.until(lambda: all("finish the rollout" in (one.status.reason or "") for one in old[2:]))
     assert sum(entry.event == "foreign seeds stop the work" for entry in network.events) == 2
+
+
+@pytest.mark.parametrize("own_seed", [False, True])
+@pytest.mark.parametrize("worker", [{}, {"votes": False}, {"durable": True}])
+@virtual
+async def test_workers_of_a_lone_founder_do_not_work_beside_each_other(network, own_seed, worker):
+    address, owners, refusals = network.address(), set(), []
+
+    async def own(cluster):
+        owners.add(cluster.endpoint)
+        await idle()
+
+    async def app(cluster):
+        try:
+            async with rapid.singleton(cluster, lambda *_: own(cluster), name="a"):
+                await idle()
+        except rapid.SettingsError as error:
+            refusals.append(str(error))
+            await idle()
+
+    async def deploy(hosts):
+        starts = [start(network, host, seeds=[address], app=app, **worker) for host in hosts]
+        await asyncio.sleep(1)  # the workers are waiting when the founder starts
+        founder = await start(network, address, seeds=[address] * own_seed)
+        await asyncio.gather(*starts)
+        await asyncio.sleep(30)
+        return founder
+
+    old, new = ([network.address() for _ in range(3)] for _ in range(2))
+    await network.crash(await deploy(old))
+    network.partition(old)
+    await deploy(new)
+    assert not owners
+    assert [address in refusal for refusal in refusals] == [True] * 6
+
+
+@pytest.mark.parametrize("remedy", ["bootstrap_expect", "cluster_id", "the founder's choice"])
+@virtual
+async def test_a_worker_of_a_lone_founder_has_remedies(network, remedy):
+    chosen = {"bootstrap_expect": 1} if remedy == "the founder's choice" else {}
+    founder = await start(network, network.address(), seeds=[], **chosen)
+    await founder.update(metadata={"a": "1"})
+    with nullcontext() if chosen else pytest.raises(rapid.SettingsError):
+        await keep_lease(await start(network, network.address(), seeds=[founder.endpoint]))
+    given = {"bootstrap_expect": 1, "cluster_id": founder.view.cluster_id}
+    options = {remedy: given[remedy]} if remedy in given else {}
+    worker = await start(network, network.address(), seeds=[founder.endpoint], **options)
+    await worker.update(metadata=founder.me.metadata)
+    await keep_lease(worker)
+    assert worker.me.metadata == {"a": "1"}
+
+
+@pytest.mark.parametrize(
+    ("clients", "expected"), [("unlisted", None), ("listed", None), ("listed", 2), ("a partial list", 2)]
+)
+@virtual
+async def test_clients_give_a_restarted_minority_no_exclusive_work(network, clients, expected):
+    servers, others = ([network.address() for _ in range(count)] for count in (3, 4))
+    options = {"seeds": servers + others[:2] * (clients == "listed"), "bootstrap_expect": expected}
+    owners = set()
+
+    async def app(cluster):
+        async def own(*_):
+            owners.add(cluster.view.cluster_id)
+            await idle()
+
+        async with rapid.singleton(cluster, own, name="a"):
+            await idle()
+
+    first, *_ = await asyncio.gather(*(start(network, one, app=app, **options) for one in servers))
+    await network.until(lambda: owners)
+    await network.crash(first)
+    network.partition(servers[1:])
+    if clients == "a partial list":
+        options["seeds"] = lambda: servers[:1]
+    late = [start(network, one, client=True, **options) for one in others]
+    late.append(start(network, servers[0], app=app, **options))
+    await asyncio.sleep(60)
+    assert len(owners) == 1
+    for one in late:
+        one.cancel()
+    await asyncio.gather(*late, return_exceptions=True)
