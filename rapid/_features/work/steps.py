@@ -38,7 +38,8 @@ from weakref import WeakSet, finalize, ref
 
 from rapid._base.log import log
 from rapid._features.work import greenlets
-from rapid._member.runtime.services import Services, lease
+from rapid._member.runtime.services import Services
+from rapid._member.runtime.services.lease import guards as _guards
 from rapid.errors import LeaseLost, StateError
 
 Result = TypeVar("Result")
@@ -89,7 +90,7 @@ class StepGuard(Protocol):
         """Whether enforcing the lease may still require cancelling a task."""
 
 
-guards: ContextVar[tuple[StepGuard, ...]] = lease.guards
+guards: ContextVar[tuple[StepGuard, ...]] = _guards
 """The guards of the current task, the outermost first."""
 timers: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.timers", default=())
 """The guards whose work has set the timer that, directly or indirectly, started the current code."""
