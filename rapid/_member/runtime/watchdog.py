@@ -28,7 +28,6 @@ from rapid._member.runtime import causes
 from rapid._member.runtime.journal import REMOVALS
 from rapid._member.runtime.services.survey import find_grantor, lock_blocks
 from rapid._member.runtime.stall_watch import PAUSE
-from rapid._member.seeding.witness import find_risk
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import is_durable
 from rapid.protocol.outputs import (
@@ -130,9 +129,6 @@ class Watchdog:
         self.driver.stalls.check()
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
         self._check_tls()
-        if (risk := find_risk(self.options.seeds)) is not None:
-            log.report(logging.WARNING, "the selector may split a rollout", reason=risk)
-            self.feed.conditions.problems["selector"] = risk
         if (problem := reloaders.find_uwsgi_problem()) is not None:
             log.report(logging.WARNING, "uWSGI is not configured for a member", reason=problem)
             self.feed.conditions.problems["uwsgi"] = problem

@@ -47,8 +47,6 @@ blocks the member's work."""
 class Platform(ABC):
     """A seed provider, such as Kubernetes, that also describes its replicas. Its methods raise OSError."""
 
-    risk: str | None = None
-    """Why the list may omit the replicas of another release."""
     searches: bool = True
     """Whether to call :meth:`find_siblings`."""
 
@@ -69,11 +67,6 @@ def find_platform(seeds: object) -> Platform | None:
     while isinstance(seeds, Witnessing | CurrentProvider):
         seeds = seeds.provide
     return seeds if isinstance(seeds, Platform) else None
-
-
-def find_risk(seeds: object) -> str | None:
-    """Return a warning if the seeds' Kubernetes selector may miss the pods of another rollout, or None."""
-    return None if (platform := find_platform(seeds)) is None else platform.risk
 
 
 @named_in("rapid._member.runtime.witness")

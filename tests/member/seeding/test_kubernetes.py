@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 import rapid
 from rapid import discovery
 from rapid._member.seeding.kubernetes import api
-from rapid._member.seeding.witness import find_platform, find_risk
+from rapid._member.seeding.witness import find_platform
 from rapid._tools.agent.agent_config import configured
 
 EXITED = {"terminated": {"exitCode": 1}}
@@ -283,7 +283,7 @@ def released(host, year, container="shop", image="example.org:5000/shop:1", owne
 @pytest.mark.parametrize("page", [500, 3], ids=["the namespace", "too many pods"])
 async def test_siblings_have_the_same_owner_container_or_image(server, monkeypatch, page):
     monkeypatch.setattr(api, "PAGE", page)
-    selector = "app in (shop, store),version=2"
+    selector = "app in (shop, store),slot=2"
     server.selected = {selector: [released("10.0.0.1", 2010), released("10.0.0.2", 2010)]}
     server.pods = [
         *server.selected[selector],
@@ -298,7 +298,7 @@ async def test_siblings_have_the_same_owner_container_or_image(server, monkeypat
         ("10.0.0.4", False, False),
         ("10.0.0.5", True, False),
     ]
-    terms = {"app in (shop, store)", "version=2"} if page == 3 else set()
+    terms = {"app in (shop, store)", "slot=2"} if page == 3 else set()
     assert {query.get("labelSelector") for _, query in server.requests} == {None, selector, *terms}
 
 
@@ -317,18 +317,13 @@ async def test_the_pods_of_an_operator_are_probed_but_not_waited_for(server, con
 
 @pytest.mark.parametrize(
     ("term", "is_risky"),
-    [
-        (it, True)
-        for it in ("app.kubernetes.io/version=2", "pod-template-hash==a", "env in (blue)", "a=b-green")
-    ]
-    + [
-        (it, False)
-        for it in ("version", "version!=1", "slot in (blue,green)", "release=shop", "a=conversion")
-    ],
+    [(it, True) for it in ("app.kubernetes.io/version=2", "pod-template-hash==a", "version in (2)")]
+    + [(it, False) for it in ("version", "version!=1", "version in (1,2)", "app=canary", "a=conversion")],
 )
-def test_a_label_of_one_release_is_named(server, term, is_risky):
-    risk = find_risk(discovery.witness(server.provider(f"app=shop, {term}")))
-    assert repr(term) in risk if is_risky else risk is None
+def test_a_label_of_one_release_is_refused(server, term, is_risky):
+    server.provider(f"app=shop, {term}", search_namespace=False)
+    with pytest.raises(rapid.SettingsError, match="leave it out") if is_risky else nullcontext():
+        server.provider(f"app=shop, {term}")
 
 
 async def test_throttling_is_obeyed(server, monkeypatch):

@@ -25,7 +25,7 @@ from rapid._base.concurrency.originals import Lock, sleep
 from rapid._member.process.clock import clock
 from rapid._member.seeding.kubernetes.connection import Connection
 from rapid._member.seeding.kubernetes.pods import find_pod, list_crashed, list_replicas, read_revision
-from rapid._member.seeding.kubernetes.releases import explain_risk, list_siblings, split_selector
+from rapid._member.seeding.kubernetes.releases import list_siblings, require_all_releases, split_selector
 from rapid._member.seeding.witness import Platform
 from rapid._member.transport.daemon_thread import on_daemon_thread
 from rapid.overlay.member import Endpoint
@@ -97,7 +97,8 @@ class PodLister(Platform):
     ) -> None:
         self._selector, self._port, self.searches = selector, port, searches
         self._reader, self._searcher = (_Reader(namespace, account) for _ in range(2))
-        self.risk = explain_risk(selector)
+        if searches:  # otherwise the releases may be meant as separate services
+            require_all_releases(selector)
 
     async def __call__(self) -> list[Endpoint]:
         return await on_daemon_thread(lambda: self._list_replicas(self._reader.read(self._selector, TIMEOUT)))

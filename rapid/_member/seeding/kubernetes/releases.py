@@ -9,13 +9,12 @@ from datetime import datetime
 from lightkube.models.core_v1 import Pod
 
 from rapid._member.seeding.kubernetes.pods import by_age, find_declared, list_containers, list_replicas
+from rapid.errors import SettingsError
 from rapid.protocol.recovery.siblings import Sibling
 
 _TERM = re.compile(r"(?:[^,(]|\([^)]*\))+")
-_EQUALITY = re.compile(r"([\w./-]+)\s*(?:==?\s*([\w.-]*)|\s+in\s*\(\s*([\w.-]*)\s*\))")
-"""A pattern for a selector term that allows only one value of a label."""
-_RELEASE_KEY = re.compile(r"(.*[-_./])?(version|revision|hash|chart|commit|sha|build|colou?r|slot|track)")
-_RELEASE_VALUE = re.compile(r"(.*[-_.])?(blue|green|canary)")
+_ONE_RELEASE = re.compile(r"([\w./-]*[-_./])?(version|revision|hash|chart)(\s*==?.*|\s+in\s*\([^,]*\))")
+"""A pattern for a selector term that allows only one value of a label that each release changes."""
 _REPLICATORS = ("ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController", "Job", "CloneSet")
 """The kinds of controller whose pods all have one role. An operator's resource may own pods of any role."""
 
@@ -24,18 +23,15 @@ def split_selector(selector: str) -> list[str]:
     return [term.strip() for term in _TERM.findall(selector)]
 
 
-def explain_risk(selector: str) -> str | None:
-    """Return a warning if a selector has a label that usually differs between releases."""
+def require_all_releases(selector: str) -> None:
+    """Raise SettingsError if a selector has a label that differs between releases."""
     for term in split_selector(selector):
-        found = _EQUALITY.fullmatch(term.lower())
-        if found and (
-            _RELEASE_KEY.fullmatch(found[1]) or _RELEASE_VALUE.fullmatch(found[2] or found[3] or "")
-        ):
-            return (
-                f"the selector has the label {term!r}, so another release would found a second cluster;"
-                " select the pods by labels that all releases share"
+        if _ONE_RELEASE.fullmatch(term.lower()):
+            raise SettingsError(
+                "selector",
+                f"with the label {term!r}, another release would found a second cluster; leave it out, or"
+                " pass search_namespace=False (--no-search-namespace) if each is a separate service",
             )
-    return None
 
 
 def list_siblings(pods: Iterable[Pod], own: Pod, port: int | str, now: datetime) -> list[Sibling]:
