@@ -1,4 +1,4 @@
-"""Divides the time that a stopping member has between the hand-off of its work and its leave."""
+"""The time that a stopping member has for its leave."""
 
 from __future__ import annotations
 
@@ -13,35 +13,31 @@ NOT_LEFT = "the others count it as failed, and lose their quorum if half of the 
 
 
 class Budget(NamedTuple):
-    """The deadlines for a stopping member's hand-off of work and for its leave, in seconds from now.
+    """The deadlines for a stopping member's leave, in seconds from now.
 
-    By default there are none, and only the usual timeouts of the hand-off and the leave apply.
+    By default there are none, and only the usual timeouts apply.
     """
 
     timeout: float = inf
     """When the member stops waiting for the others to agree on its leave."""
     limit: float = inf
     """When the member stops waiting even if the others need its vote, or its lease has delayed the leave."""
-    reserve: float = inf
-    """The seconds that the leave gets even if the hand-off has used up all the time."""
     handoff: float = inf
-    """When work that has not been handed off is cancelled."""
+    """When work that has not been handed off is cancelled. Only a strict limit includes the hand-off."""
 
     @classmethod
     def for_exit(cls, settings: Settings, longest_leave: float, lease: float = 0.0) -> Budget:
         """Return the budget of an urgent exit, with ``lease`` extra seconds for a lease to expire."""
         timeout = settings.exit_timeout + lease
-        reserve = shortest_leave(settings)
         if settings.stay_factor > 1:
-            return cls(timeout, max(timeout + reserve, longest_leave), reserve, handoff=timeout)
+            return cls(timeout, max(timeout + shortest_leave(settings), longest_leave))
         # the limit is strict, so the leave takes only a few round trips from the time of the drains
-        reserve = min(settings.exit_timeout / 8, settings.probe_timeout / 2)
-        return cls(timeout, timeout, reserve, handoff=timeout - reserve)
+        return cls(timeout, timeout, timeout - min(settings.exit_timeout / 8, settings.probe_timeout / 2))
 
     def spend(self, seconds: float) -> Budget:
         """Return the rest of the budget after a hand-off of this duration."""
-        timeout, limit = (max(self.reserve, total - seconds) for total in (self.timeout, self.limit))
-        return self._replace(timeout=timeout, limit=limit)
+        spent = 0.0 if self.handoff == inf else min(seconds, self.handoff)
+        return Budget(self.timeout - spent, self.limit - spent)
 
 
 def shortest_leave(settings: Settings) -> float:

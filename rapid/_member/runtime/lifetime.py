@@ -85,7 +85,7 @@ class Lifetime:
     ) -> None:
         """Leave the cluster and close the member, at the end of ``async with``.
 
-        After an exception or a cancellation this member leaves with the budget of ``settings.exit_timeout``,
+        After an exception or a cancellation the leave that follows the hand-off has ``settings.exit_timeout``,
         and the exception propagates. A second cancellation ends the hand-off, and shortens the leave to at
         most half of that timeout. Nothing is done in a child that was forked inside of the block.
 
@@ -223,14 +223,14 @@ class Lifetime:
         began, run.leave_problem = now(), _INTERRUPTED
         try:
             await self._hand_off(run.lease, budget.handoff)
-            rest = max(budget.handoff - (now() - began), LAST_STEPS)
+            rest = max(min(budget.handoff, budget.timeout) - (now() - began), LAST_STEPS)
             await self._end_singletons(min(rest, self._options.settings.leave_timeout))
             budget = budget.spend(now() - began)
             left = run.leave(budget)
             agreed = await _ends_within(left, min(budget.limit, run.longest_leave) + 1.0) and left.result()
             problem, run.leave_problem = run.explain_failed_leave(now() - began), None
         except asyncio.CancelledError:
-            await self._leave_in_haste(run, began + self._budget.limit - now())
+            await self._leave_in_haste(run, self._budget.spend(now() - began).limit)
             raise
         finally:
             await self.close()

@@ -57,40 +57,33 @@ def stop_one(way, settings=None, *, has_failure=False, **work):
 
 
 @pytest.mark.parametrize(
-    ("settings", "clean_up", "longest"),
-    [
-        (None, 0, 2.3),
-        (None, 60, 6.3),
-        (Settings(stay_factor=1), 0, 2.0),
-        (Settings(leave_timeout=2), 0, 2.3),
-    ],
-)
-def test_a_slow_hand_off_does_not_use_up_the_time_for_the_leave(settings, clean_up, longest):
-    seconds, has_left, log = stop_one("cancellation", settings, clean_up=clean_up)
-    assert has_left
-    assert 1.0 <= seconds < longest
-    assert FAILED not in log
-
-
-@pytest.mark.parametrize(
     ("way", "drain", "settings"),
     [
-        ("cancellation", 1.7, None),
-        ("return", 8.0, None),
+        ("cancellation", 9, None),
+        ("exception", 9, None),
+        ("return", 9, None),
         ("cancellation", 1.7, Settings(stay_factor=1)),
-        ("exception", 9.6, Settings(exit_timeout=10)),
-        ("cancellation", 1.9, Settings(leave_timeout=2)),
+        ("cancellation", 9, Settings(leave_timeout=2)),
     ],
 )
-def test_a_drain_that_fits_into_the_budget_finishes(way, drain, settings):
+def test_the_end_of_the_member_cuts_no_drain_of_another_task(way, drain, settings):
     seconds, has_left, log = stop_one(way, settings, drain=drain)
     assert has_left
     assert drain < seconds < drain + 0.3
     assert "cut short" not in log
 
 
-def test_a_drain_that_outlasts_the_budget_is_reported_with_that_cause():
-    _, _, log = stop_one("cancellation")
+def test_a_drain_that_outlasts_its_own_timeout_leaves_time_for_the_leave():
+    seconds, has_left, log = stop_one("cancellation", drain=60)
+    assert has_left
+    assert 10 < seconds < 10.3
+    assert any("cut short" in line and "handoff_timeout" in line for line in log.splitlines())
+
+
+def test_a_strict_limit_cuts_the_drain_and_leaves_time_for_the_leave():
+    seconds, has_left, log = stop_one("cancellation", Settings(stay_factor=1))
+    assert has_left
+    assert 1 < seconds < 2
     assert any("cut short" in line and "exit_timeout" in line for line in log.splitlines())
 
 
