@@ -185,9 +185,9 @@ def test_a_member_that_gets_no_lease_is_not_ready(monkeypatch):
         monkeypatch.setattr(
             driver, "_happened", lambda event: isinstance(event, LeaseRenewed) or happened(event)
         )
-        await asyncio.sleep(15)
+        await asyncio.sleep(7.5 * network.settings.lease)
         assert member.status.is_ready
-        await asyncio.sleep(10)
+        await asyncio.sleep(5 * network.settings.lease)
         assert (member.status.is_ready, "no lease" in member.status.reason) == (False, True)
         monkeypatch.undo()
         await network.until(lambda: member.status.is_ready, timeout=10)
