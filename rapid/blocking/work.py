@@ -181,7 +181,9 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
         run: The function to run. It receives a shard, the newest view's token and a ``threading.Event``.
         ring: Returns the ring of a view. It is called on the thread of the context.
         handle: ``handle(shard, payload, token) -> bytes`` answers :meth:`call`. Each call has a thread of its
-            own, so protect shared state with a lock.
+            own, so protect shared state with a lock. A handler that outlasts its lease or the time for the
+            last calls is left behind: ``cluster.lease.check()`` raises in it, its caller gets
+            :class:`rapid.OutcomeUnknown`, and ``save`` and the next owner do not wait for it.
         drain: Takes the same arguments as ``run``, and is called on another thread. ``run`` is told to stop
             only after ``drain`` returns. The ``stop`` event of ``drain`` is set after ``handoff_timeout``.
         save: ``save(shard) -> bytes`` returns the state for the next owner.

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Generic
 
 from rapid._base.isolation import isolate
 from rapid._features.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request, call_service, check_bytes
+from rapid._features.work.on_thread import Abandoned
 from rapid._features.work.origin import Origin
 from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
@@ -95,6 +96,9 @@ class Handlers(Generic[Key]):
         try:
             response = await term.call(handle, payload, term.token, origin=origin)
             return b"".join((RESULT, check_bytes("the response", response)))  # it copies without the GIL
+        except Abandoned:
+            term.report_overrun()
+            raise
         except LeaseLost:
             raise  # like a cancellation: the caller learns that the outcome is unknown
         except Exception as error:

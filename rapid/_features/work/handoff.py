@@ -67,7 +67,8 @@ class HandOff(Generic[Key]):
     async def _finish_calls(self, term: Term[Key], deadline: float, *, hurries: bool = False) -> bool:
         """Wait for an item's running calls, and new nested ones; return whether all finished in time.
 
-        An exit waits only for callers in the view, and if it ``hurries``, only within its budget.
+        An exit waits only for callers in the view, and if it ``hurries``, only within its budget. A thread
+        gets that time even without its caller, because it would run on beside the next owner.
         """
         block, began = self._block, clock()
         while calls := [call for call in term.calls if not term.tasks[call]]:
@@ -76,7 +77,7 @@ class HandOff(Generic[Key]):
                 end = min(end, max(began, block.exit_began) + block.budget.call_time, block.exit_deadline)
             view = block.services.require_view()
             is_wanted = block.exit_began == inf or any(term.callers[call] in view for call in calls)
-            if not is_wanted or (left := end - clock()) <= 0:
+            if not (is_wanted or block.job.handles_on_threads) or (left := end - clock()) <= 0:
                 return False
             await asyncio.wait(calls, timeout=min(left, POLL))
         return term.started

@@ -51,6 +51,7 @@ class Job(Generic[Key]):
     grace: float = 5.0
     abandons_run: bool = False
     """Whether the exit stops waiting for ``run`` after a timeout. True for a thread without a lease."""
+    handles_on_threads: bool = False
     outlasts_moves: bool = False
     """Whether ``handoff_timeout`` begins only when the context exits or the member is sick."""
 

@@ -7,7 +7,9 @@ import inspect
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import copy_context
+from copy import copy
 from functools import partial
+from math import inf
 from typing import Any
 
 from rapid._base.arguments import require_callable
@@ -17,6 +19,13 @@ from rapid._base.concurrency.waiting import Event
 from rapid._base.isolation import isolate
 from rapid._member.runtime.services.lease import Lease, current
 from rapid.errors import LeaseLost, SettingsError
+
+LAST_STEPS = 0.05
+"""Seconds that a cancelled handler gets, so that ``save`` does not meet a short one halfway."""
+
+
+class Abandoned(asyncio.CancelledError):
+    """The cancellation of a handler whose thread runs on."""
 
 
 class Stop(Event):
@@ -57,6 +66,9 @@ class OnThread:
     It ends when ``function`` does, with its result. A cancellation sets the event, and so does the end of the
     lease. With ``stops=False`` the function does not get the event.
 
+    Only ``handle`` is not awaited after a cancellation, because callers decide how long it takes. Its lease
+    ends instead, and its result is dropped.
+
     Raises:
         SettingsError: ``function`` cannot be called, or is async. ``name`` is that of the argument, and
             ``what`` says what it should be.
@@ -70,6 +82,7 @@ class OnThread:
             )
         self._function = function
         self._stops = stops
+        self._is_handler = name == "handle"
 
     def __repr__(self) -> str:
         return repr(self._function)
@@ -93,7 +106,9 @@ class OnThread:
         await self._run(call, "rapid work")
 
     async def _run(self, call: Callable[[Stop], object], name: str) -> Any:
-        stop = Stop(current.get())
+        if self._is_handler:
+            current.set(copy(current.get()))
+        stop = Stop(lease := current.get())
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[None] = loop.create_future()
         failures: list[BaseException] = []
@@ -106,7 +121,8 @@ class OnThread:
             except BaseException as error:
                 failures.append(error)
             finally:
-                loop.call_soon_threadsafe(ended.set_result, None)
+                with suppress(RuntimeError):  # an abandoned thread may outlast the loop
+                    loop.call_soon_threadsafe(ended.set_result, None)
 
         start_application_thread(partial(copy_context().run, work), name)
         try:
@@ -115,7 +131,10 @@ class OnThread:
             stop.set()
             while not ended.done():  # a thread cannot be cancelled, so its end is the clean-up
                 with suppress(asyncio.CancelledError):
-                    await asyncio.wait([ended])
+                    await asyncio.wait([ended], timeout=LAST_STEPS if self._is_handler else None)
+                if self._is_handler and lease is not None and not ended.done():
+                    lease._until = lambda: -inf
+                    raise Abandoned from None
             if not failures:
                 raise
         if failures:

@@ -13,6 +13,7 @@ from rapid._base.values import named_in
 from rapid._features.work.assignment import Assignment, ByRing, fingerprint, sort_items
 from rapid._features.work.block import Block, read_lease
 from rapid._features.work.job import Job, choose_handoff_timeout
+from rapid._features.work.on_thread import OnThread
 from rapid._features.work.placed_changes import Place
 from rapid._features.work.signatures import require_work
 from rapid.cluster import Cluster
@@ -119,6 +120,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             name=name,
             run=run,
             handle=handle,
+            handles_on_threads=isinstance(handle, OnThread),
             drain=drain,
             save=save,
             restore=restore,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import threading
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 
@@ -218,3 +219,55 @@ print("parent")
 def test_a_forked_child_leaves_the_block_and_nothing_happens() -> None:
     done = run_python("-W", "ignore::DeprecationWarning", "-c", FORK, timeout=40, check=False)
     assert done.stdout == "child\nparent\n", done.stderr
+
+
+def test_a_handler_that_does_not_return_costs_no_state_and_its_caller_gets_an_error() -> None:
+    woken, leases, valid, restored = threading.Event(), [], [], []
+    settings = Settings.local(lease=2, stop_timeout=2)
+
+    def block(cluster: blocking.Cluster) -> blocking.singleton:
+        def handle(payload: bytes, token: FencingToken) -> bytes:
+            leases.append(cluster.lease)
+            woken.wait()
+            return b"late"
+
+        def save() -> bytes:
+            valid.append((leases[0].valid, cluster.lease.valid))
+            woken.set()
+            return b"kept"
+
+        return blocking.singleton(cluster, handle=handle, save=save, restore=restored.append, oldest=True)
+
+    with ThreadPoolExecutor() as pool, ExitStack() as stack:
+        stack.callback(woken.set)
+        first = stack.enter_context(blocking.Cluster(ANY, settings=settings))
+        second = stack.enter_context(blocking.Cluster(ANY, seeds=[first.endpoint], settings=settings))
+        with block(first):
+            wait_until(lambda: restored)
+            poll = pool.submit(stack.enter_context(block(second)).call, b"", None)
+            wait_until(lambda: leases and second.endpoint in first.view.offers)
+        wait_until(lambda: len(restored) == 2)
+        assert restored == [None, b"kept"]
+        assert isinstance(poll.exception(), rapid.OutcomeUnknown)
+        assert valid == [(False, True)], "the handler's lease ends before save begins"
+        assert first.stats["exclusive_overruns"] == 1
+
+
+def test_a_handler_may_finish_within_the_budget_although_its_caller_has_left() -> None:
+    began, woken = threading.Event(), threading.Event()
+
+    def handle(payload: bytes, token: FencingToken) -> bytes:
+        began.set()
+        woken.wait(1.0)  # the work
+        return b""
+
+    settings = Settings.local(lease=2, stop_timeout=60)
+    with ThreadPoolExecutor() as pool, blocking.Cluster(ANY, settings=settings) as owner:
+        with (
+            blocking.singleton(owner, handle=handle),
+            member(owner, lease=2) as caller,
+            blocking.singleton(caller) as single,
+        ):
+            pool.submit(single.call, b"", None)
+            wait_until(began.is_set)
+        assert owner.stats["exclusive_overruns"] == 0
