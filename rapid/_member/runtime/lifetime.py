@@ -85,7 +85,7 @@ class Lifetime:
     ) -> None:
         """Leave the cluster and close the member, at the end of ``async with``.
 
-        After an exception or a cancellation the leave that follows the hand-off has ``settings.exit_timeout``,
+        After an exception or a cancellation the leave, after the hand-off, has ``settings.exit_timeout``,
         and the exception propagates. A second cancellation ends the hand-off, and shortens the leave to at
         most half of that timeout. Nothing is done in a child that was forked inside of the block.
 
