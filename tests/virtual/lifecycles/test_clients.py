@@ -262,3 +262,33 @@ async def test_a_client_is_no_successor_for_which_saved_state_waits(network):
 def test_contradicting_options_are_refused(options, error):
     with pytest.raises(rapid.RapidError, match=error):
         rapid.Cluster("127.0.0.1:0", **{"seeds": ["127.0.0.1:1"], **options})
+
+
+@pytest.mark.parametrize("witness", [False, True])
+@pytest.mark.parametrize("pause", [0, 40])
+@virtual
+async def test_clients_do_not_hold_up_working_servers_that_return_at_new_addresses(network, witness, pause):
+    listed, owners = [], set()
+    options = {"seeds": listed.copy, "bootstrap_expect": 2}
+    if witness:
+        options = {"seeds": discovery.witness(listed.copy, wait=20), "bootstrap_expect": None}
+
+    async def app(cluster):
+        async def work(*_):
+            owners.add(cluster.view.cluster_id)
+            await asyncio.Future()
+
+        async with rapid.singleton(cluster, work, name="a"):
+            await asyncio.Future()
+
+    async def deploy():
+        listed[:] = [network.address() for _ in range(3)]
+        return await asyncio.gather(*(network.add(address, app=app, **options) for address in listed))
+
+    servers = await deploy()
+    clients, _ = await add_clients(network, 4, **options)
+    await network.until(lambda: owners)
+    await network.crash(*servers)
+    await asyncio.sleep(pause)
+    servers = await deploy()
+    await network.until(lambda: agree(servers, clients) and len(owners) == 2, 120)
