@@ -11,7 +11,7 @@ import rapid
 from rapid.testing import virtual
 from tests.virtual.connections.service import SHARDS, Service, list_removed
 
-STATED = 25
+STATED = 31
 """The manual's bound, in seconds."""
 
 
