@@ -88,21 +88,20 @@ def _plain_cells(results: Results) -> list[Figure]:
 
 
 def headline(results: Results) -> Table:
-    """Return the README's table, which repeats some medians of :func:`peers` and :func:`stability`."""
+    """Return the README's table, which repeats some medians of Performance."""
     own, lossy = results.of("plain", "peers"), results.of("stability").where(experiment="loss-out")
     crashed, idle = own.where(experiment="crash"), own.where(experiment="idle")
     nodes = next(iter(own.where(experiment="bootstrap").distinct("nodes")), None)
-    formed = results.where(experiment="bootstrap", nodes=nodes)
+    formed = results.where(experiment="bootstrap", nodes=nodes, joining=RECOMMENDED)
     rows = (
         ("seconds to remove a killed tenth of {} members", crashed, "crash_seconds"),
         ("changes of the member list for that removal", crashed, "crash_views"),
         ("healthy members removed while one of {} loses 80 % of what it sends", lossy, "healthy_removed"),
         (
-            "seconds until {} running processes have joined one seed",
-            formed.of("separate") if formed.of("separate").entries else formed.of("plain", "peers"),
+            "seconds for {} running processes to form a cluster, with three seeds and a secret",
+            formed,
             "bootstrap_seconds",
         ),
-        ("the same with three seeds and encryption", formed.where(joining=RECOMMENDED), "bootstrap_seconds"),
         ("CPU use of an idle member, % of a core", idle, "idle_cpu"),
         ("memory of a member, MB", idle, "rss_mb"),
     )
@@ -161,7 +160,7 @@ def peers(results: Results) -> Table:
 
 
 def _share_bootstraps(table: Table, results: Results) -> Table:
-    """Take the warm bootstrap from the tables by size and by set-up, so that it has one value everywhere."""
+    """Take the warm bootstrap from the table by size, so that it has one value everywhere."""
 
     def select(runs: Results) -> list[Figure]:
         found = split(runs, "{system}")
@@ -171,8 +170,6 @@ def _share_bootstraps(table: Table, results: Results) -> Table:
         runs, row = results.where(experiment="bootstrap", nodes=nodes), table.rows[0]
         pairs = zip(row[1:], select(runs.of("separate")), strict=True)
         row[1:] = [shared if shared.entries else own for own, shared in pairs]
-        if (recommended := runs.where(joining=RECOMMENDED)).entries:
-            table.rows.insert(1, ["the same with three seeds and encryption, s", *select(recommended)])
     return table
 
 

@@ -217,16 +217,16 @@ def test_a_table_names_the_faster_system_only_if_the_runs_show_it(tmp_path, time
     assert TABLES["separate"](Results.read(tmp_path)).format().endswith(f"| {verdict} |")
 
 
-@pytest.mark.parametrize("name", ["headline", "peers"])
-def test_a_bootstrap_has_the_same_value_in_every_table(tmp_path, name):
+@pytest.mark.parametrize(("name", "seconds"), [("headline", 3), ("peers", 2)])
+def test_a_bootstrap_has_the_same_value_in_every_table(tmp_path, name, seconds):
     add_times(tmp_path, "plain", "rapid-embedded", [9])
     add_times(tmp_path, "peers", "zookeeper", [1])
     add_times(tmp_path, "separate", "rapid-embedded", [2])
     add_times(tmp_path, "setups", "rapid-embedded", [3], plan.RECOMMENDED)
     add_times(tmp_path, "setups", "rapid-embedded", [4], replace(plan.RECOMMENDED, seeds="all"))
-    one, three, *_ = TABLES[name](Results.read(tmp_path)).rows
-    assert (one[1].values, three[1].values) == ([2], [3])
-    assert name == "headline" or one[-1].values == [1]
+    row, *_ = TABLES[name](Results.read(tmp_path)).rows
+    assert row[1].values == [seconds]
+    assert name == "headline" or row[-1].values == [1]
 
 
 def test_a_system_that_times_out_runs_once_at_that_size_and_set_up(tmp_path, monkeypatch):
