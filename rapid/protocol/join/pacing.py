@@ -33,8 +33,10 @@ LONG_LIST = 16
 """With more other seeds than this, only broadcasters ask them all."""
 ROUND = 3
 """A short round and the pause after it. A running seed asks again within this time and its patience."""
-FIRST_WAIT, BACKOFF_FACTOR, MAX_SEED_WAIT = 0.25, 4, 4
-"""The wait for one seed of a short list. At a client, it grows with each unanswered request."""
+SEED_WAIT, MAX_SEED_WAIT = 0.25, 4
+"""The wait for one seed of a short list, and its limit."""
+CLIENT_WAITS = (1.25, 1, MAX_SEED_WAIT)
+"""A client's waits for silent seeds in a row. If a crowd passed over a busy seed, all would get busier."""
 WAIT_PER_LAG = 100
 """Multiply a late timer or a slow refusal by this to estimate the response time on an overloaded host."""
 FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
@@ -85,8 +87,8 @@ class JoinPacing:
         self.slowest = 0.0
         """The longest such wait that an answer has ended."""
         # Only the other two roles act on these.
-        self._wait = FIRST_WAIT
-        """A client's wait for its next seed."""
+        self._waits = iter(CLIENT_WAITS)
+        """A client's waits for its next seeds."""
         self._silent_since = inf
         """Since when no seed of this round has answered."""
 
@@ -211,8 +213,7 @@ class JoinPacing:
         if self.is_waiting(now):
             return min(self._timeout, self._turn - now)
         is_last = not asking.round
-        wait = max(self._wait if self.is_client else FIRST_WAIT, float(is_last))
-        self._wait = min(BACKOFF_FACTOR * wait, MAX_SEED_WAIT)
+        wait = max(next(self._waits, MAX_SEED_WAIT) if self.is_client else SEED_WAIT, float(is_last))
         return min(wait * self._timeout, inf if is_last else self._limit_wait(now))
 
     def wait_after_answer(self, asking: Asking, reply: JoinReply, asked: Asked | None, now: float) -> float:
@@ -242,7 +243,7 @@ class JoinPacing:
         seeds, self._silent_since = len(self._contacts.seeds), min(self._silent_since, now)
         if seeds <= FEW_SEEDS or self.is_busy:
             return inf
-        first_three = self._silent_since + (FIRST_WAIT + 1 + MAX_SEED_WAIT) * self._timeout - now
+        first_three = self._silent_since + sum(CLIENT_WAITS) * self._timeout - now
         return max(first_three, self._timeout * max(SWEEP / seeds, SHORTEST_WAIT))
 
     def on_answered(self, reply: JoinReply, asked: Asked | None, now: float) -> None:
@@ -251,7 +252,7 @@ class JoinPacing:
         self._last_heard = self._last_heard if asked is None else asked.seed
         self.slowest = max(self.slowest, now - self._unanswered.pop(reply.sender, now))
         self.is_busy |= bool(crowd or (reply.attempt and asked is None))
-        self._wait = MAX_SEED_WAIT if crowd else FIRST_WAIT
+        self._waits = iter(() if crowd else CLIENT_WAITS)
         self._expect_crowd(crowd)
         self.reset_silence()
 
@@ -261,7 +262,7 @@ class JoinPacing:
 
     def wait_after_failure(self, seed: Endpoint, now: float) -> float:
         """Return the pause before the next seed. On a crowded machine, the first may be about to start."""
-        self._wait, took = FIRST_WAIT, now - self._unanswered.pop(seed, now)
+        self._waits, took = iter(CLIENT_WAITS), now - self._unanswered.pop(seed, now)
         return WAIT_PER_LAG * took if self.is_waiting(now) else 0.0
 
     def reset_silence(self) -> None:

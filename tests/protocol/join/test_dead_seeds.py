@@ -26,7 +26,7 @@ def time_requests(joiner, count):
 @pytest.mark.parametrize("is_seed", [False, True])
 @pytest.mark.parametrize("count", [6, 9, 16, 27, 59])
 @pytest.mark.parametrize("refusing", [0, 2, 3, 7])
-def test_all_of_up_to_60_seeds_are_asked_within_nine_timeouts(count, is_seed, refusing):
+def test_all_of_up_to_60_seeds_are_asked_within_ten_timeouts(count, is_seed, refusing):
     joiner = Joiner(*range(2 - is_seed, count + 2))
     asked = {*joiner.asked_first}
     while len(asked) < count and (now := joiner.attempt.due) < 60:
@@ -36,28 +36,28 @@ def test_all_of_up_to_60_seeds_are_asked_within_nine_timeouts(count, is_seed, re
             if refusing and len(asked) % refusing == 0:
                 joiner.attempt.unreachable(seed, now, refused=True)
     assert len(asked) == count
-    assert now < 8.5 * WAIT
+    assert now < (8.5 + (not is_seed)) * WAIT
 
 
 def test_the_first_seeds_of_each_round_have_time_to_answer():
     times = time_requests(Joiner(*range(2, 18)), 19)
-    assert times[:3] == [0.25, 1.25, 5.25]
+    assert times[:3] == [1.25, 2.25, 6.25]
     assert min(after - before for before, after in pairwise(times)) == pytest.approx(3 / 16)
     assert times[16] - times[15] == pytest.approx(4.0)
     assert times[15] - times[14] > 4.0
 
 
 def test_five_seeds_are_never_hurried():
-    assert time_requests(Joiner(*range(2, 7)), 4) == [0.25, 1.25, 5.25, 9.25]
+    assert time_requests(Joiner(*range(2, 7)), 4) == [1.25, 2.25, 6.25, 10.25]
 
 
-@pytest.mark.parametrize(("attempt", "last"), [(11, 5.4375), (1, 9.25)], ids=["prompt", "late"])
+@pytest.mark.parametrize(("attempt", "last"), [(11, 6.4375), (1, 10.25)], ids=["prompt", "late"])
 def test_an_answer_interrupts_the_hurry_and_a_late_one_ends_it(attempt, last):
     joiner = Joiner(*range(2, 18))
     now = time_requests(joiner, 10)[-1]
     joiner.hears(2, OUTSIDE, attempt, now * WAIT)
     now += attempt == 1  # it stays with a seed that is busy
-    assert [time - now for time in time_requests(joiner, 5)] == pytest.approx([0.0, 0.25, 1.25, 5.25, last])
+    assert [time - now for time in time_requests(joiner, 5)] == pytest.approx([0.0, 1.25, 2.25, 6.25, last])
 
 
 def test_a_joiner_that_has_heard_of_a_crowd_never_hurries():

@@ -36,18 +36,18 @@ ELSEWHERE = ClusterId(b"e" * 16)
 # -- whom it asks, and when
 
 
-def test_each_silent_seed_makes_the_wait_for_the_next_one_longer() -> None:
+def test_a_client_gives_each_silent_seed_a_whole_attempt() -> None:
     joiner = JoinerHarness(at(1), at(2), at(3))
-    joiner.run(2.0)
-    assert [when for when, _ in joiner.asked] == [0.0, 0.25, 1.25]
+    joiner.run(3.0)
+    assert [when for when, _ in joiner.asked] == [0.0, 1.25, 2.25]
     assert {seed for _, seed in joiner.asked} == {at(1), at(2), at(3)}
 
 
-def test_a_silent_first_seed_costs_a_quarter_of_an_attempt() -> None:
+def test_a_silent_first_seed_costs_a_client_little_more_than_an_attempt() -> None:
     joiner = JoinerHarness(at(1), at(2))
     joiner.seeds[at(2)] = saying(JoinStatus.SAFE_TO_JOIN, at(2))
     joiner.run(5.0)
-    when = LAN.join_attempt_timeout / 4 + RTT
+    when = 1.25 * LAN.join_attempt_timeout + RTT
     assert joiner.requests(ObserveRequest)[0] == (when, at(2))
 
 
@@ -373,7 +373,7 @@ def test_an_evicted_process_asks_members_of_other_clusters_last(answers: bool) -
     if answers:
         own = saying(JoinStatus.SAFE_TO_JOIN, at(2))
         joiner.seeds[at(2)] = lambda request: replace(own(request), cluster_id=ELSEWHERE)
-    joiner.run(LAN.join_attempt_timeout)
+    joiner.run(2 * LAN.join_attempt_timeout)
     assert [to for _, to in joiner.asked] == ([at(1), at(2)] if answers else [at(1), at(2), at(1)])
     [(_, relay)] = joiner.requests(ObserveRequest)
     assert relay == at(2 if answers else 1)

@@ -73,8 +73,8 @@ def test_the_only_seed_founds_a_cluster_only_if_it_may_and_expects_no_others() -
 def test_the_last_seed_of_a_round_has_the_whole_time_to_answer() -> None:
     joiner = Joiner(2, 3)
     now, to, request = joiner.next_request()
-    assert (now, to, request.attempt, request.candidate) == (WAIT / 4, at(3), 2, False)
-    assert joiner.attempt.reason == "no seed answered"
+    assert (now, to, request.attempt, request.candidate) == (1.25 * WAIT, at(3), 2, False)
+    assert joiner.attempt.reason == f"seed {at(2)} does not answer"
     joiner.hears(2, OUTSIDE, 1, now)
     assert joiner.attempt.due == now + WAIT
     assert joiner.attempt.reason == f"seed {at(2)} is not in a cluster yet"

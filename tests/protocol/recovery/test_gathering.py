@@ -144,6 +144,16 @@ def test_each_process_at_a_seed_is_asked_once_whether_it_elects():
     assert [me.gathering.founds_alone(at(seed)) for seed in (1, 2, 3)] == [False, True, False]
 
 
+def test_many_voters_ask_no_seed_and_assume_that_it_founds_alone():
+    me = Gatherer((1, 2, 99))
+    me.gathering.identify_seeds(view(*range(17)))
+    assert me.answer({}) == []
+    assert [me.gathering.founds_alone(at(seed)) for seed in (1, 2, 99)] == [True, True, False]
+    me.gathering.identify_seeds(view(0, 1, 2))
+    me.answer({1: 1}, elects=True)
+    assert [me.gathering.founds_alone(at(seed)) for seed in (1, 2)] == [False, True]
+
+
 def test_a_waiting_cluster_ranks_as_new_and_tells_its_joiners():
     me = Gatherer()
     me.gathering.on_founded(2, None, {})
