@@ -66,7 +66,7 @@ class JoinHandler:
         """Joiners that have given up, but may still be admitted by this epoch."""
         self._joiner_probes = JoinerProbes(context.settings, checks=checks)
         self._join_relay = JoinRelay()
-        self.bulk = BulkJoin(context, self.on_join_request)
+        self.bulk = BulkJoin(context, self.on_join_request, self._joiner_probes)
 
     @property
     def due(self) -> float:
@@ -251,6 +251,7 @@ class JoinHandler:
                 self._relay_request(request, token, now)
         else:
             self._serve_as_observer(request, token, now)
+        self.bulk.absorb_reports(now)
 
     def _serve_as_observer(self, request: ObserveRequest, token: Hashable | None, now: float) -> None:
         """Probe a joiner, or report a verified one on behalf of an observer that cannot connect to it."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from math import inf
 
 from rapid.detection.alert import Alert, Status
@@ -72,6 +73,11 @@ class AlertBatch:
         alerts, self._alerts = self._alerts, []
         self._first = self.due = inf
         return alerts
+
+    def drop(self, is_dropped: Callable[[Alert], bool]) -> None:
+        self._alerts = [alert for alert in self._alerts if not is_dropped(alert)]
+        if not self._alerts:
+            self.take()
 
     def _extend(self, quiet: float, now: float) -> None:
         """Make the batch due after ``quiet`` seconds, but no later than its maximum delay."""

@@ -67,6 +67,17 @@ def test_nobody_probes_or_serves_more_than_a_few_joiners(seeds, running):
     assert max(sent[Probe].values()) <= 5 * FANOUT
 
 
+def test_the_joiners_of_all_seeds_count_as_one_crowd_that_needs_no_reports():
+    world, sent = crowd(48, seeds=3, running=3)
+    reported = []
+    world.watch(lambda _, message: reported.extend(getattr(message, "alerts", ())))
+    world.start(over=0.05)
+    world.expect_agreement(5.0)
+    assert [size for size in sizes(world) if size > 3] == [48]
+    assert max(sent[Probe].values()) < 40
+    assert not reported
+
+
 def test_the_seeds_share_the_joiners():
     world, sent = crowd(200, seeds=4, running=4)
     world.start()
