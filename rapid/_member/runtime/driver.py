@@ -323,6 +323,7 @@ class Driver:
         transport.spares.tolerates_a_miss = failures != 1
         transport.is_joiner, transport.patience = self._is_joiner, self._patience
         transport.busy_peers.runs = self._peer_runs
+        transport.seed_runs = lambda seed: self._turn(lambda core, now: core.on_seed_runs(seed, now))
         try:
             me = await bind_port(transport, listen)
             if self._discovery is not None:

@@ -35,6 +35,8 @@ from rapid.protocol.recovery.roll_call import RollCall
 
 OBSERVER_WAIT = 3
 """How long a joiner waits for its observers, in ``join_attempt_timeout``."""
+BUSY_WAIT = 6
+"""How much longer a client waits for a seed that runs, in the same unit. The seed may also hang."""
 BALANCER_RETRIES = 10
 """How often a process asks a seed again that has led to itself. If a balancer hides one other replica that
 long, as once in 2,000 starts, the process founds a cluster, which merges during its embargo."""
@@ -181,7 +183,13 @@ class JoinAttempt:
             self._ask_next_now(now, self._pacing.wait_after_failure(endpoint, now))
         if endpoint == self._relay:
             self._relay, self._phase = None, self._asking
+            self._asking.round.drop({endpoint})
             self._ask_next_now(now)
+
+    def on_seed_runs(self, seed: Endpoint, now: float) -> None:
+        """Let a client wait for a seed that is only busy, instead of making the next one busy too."""
+        if self._pacing.is_client and self._asking.awaits(seed) and self._phase_at(now) is self._asking:
+            self._schedule(self._asking.extend(now + BUSY_WAIT * self._settings.join_attempt_timeout), now)
 
     @property
     def has_given_up(self) -> bool:
@@ -496,7 +504,7 @@ class JoinAttempt:
         relay = first_try or reply.crowd > 0
         request = ObserveRequest(self.member.endpoint, self.member, cluster_id, version, relay=relay)
         self._relay = reply.sender if relay else None
-        if reply.crowd:
+        if reply.crowd or (first_try and self._pacing.is_client):  # a crowd may follow it
             self._asking.round.put_first(reply.sender)  # another seed would have to verify this process again
         for observer in (reply.sender,) if relay else dict.fromkeys(reply.observers):
             self._outbox.send(observer, request)

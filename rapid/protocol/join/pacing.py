@@ -100,6 +100,11 @@ class JoinPacing:
         return self._is_first_join and not self._contacts.is_seed
 
     @property
+    def _needs_clients(self) -> bool:
+        """Whether the seeds alone are too few to elect a founder."""
+        return self._election.expected > max(1, len(self._contacts.next_seeds))
+
+    @property
     def is_long(self) -> bool:
         return bool(self._places)
 
@@ -170,7 +175,7 @@ class JoinPacing:
         """Return the peers in the order in which the next round asks them."""
         if self.is_waiting(now):
             return [*(peer for peer in peers if peer not in self._places), *self._order_long_list(now)]
-        if self.is_client and self._is_electing:  # the candidate counts the processes that ask it
+        if self.is_client and self._needs_clients:  # the candidate counts the processes that ask it
             return sorted(peers)
         if self.is_client and len(peers) > 1:  # so that the seeds share the joiners
             return _rotate(peers, self._context.rng.randrange(len(peers)))
@@ -227,7 +232,7 @@ class JoinPacing:
             return min(max(wait, self._patience / 2), self._patience, self._turn - now)
         if asked is not None:
             self.extend_wait(asking, now)  # a seed that is in a cluster is the busiest
-        if self._is_electing and seed != min(self._contacts.next_seeds, default=seed):
+        if self._needs_clients and seed != min(self._contacts.next_seeds, default=seed):
             wait = 0.0  # the crowd gathers at the likely founder, or it would enter in several views
         return max(wait, (asked is None) * self._timeout) if self.is_client and not self.is_long else 0.0
 

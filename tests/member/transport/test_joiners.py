@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 import rapid
@@ -74,3 +76,15 @@ async def test_a_member_releases_its_seeds_when_it_has_joined(monkeypatch: pytes
         rapid.Cluster("127.0.0.1:0", settings=Settings.local(), seeds=[str(seed.endpoint)]) as joiner,
     ):
         assert joiner.endpoint in released
+
+
+@on_library_loop
+async def test_only_a_seed_that_shakes_hands_counts_as_running():
+    running = []
+    with socket.create_server(("127.0.0.1", 0)) as frozen:  # its host accepts connections
+        async with peer(settings=Settings.local()) as joiner, peer() as seed:
+            joiner.transport.seed_runs = running.append
+            for asked in (rapid.Endpoint(*frozen.getsockname()), seed.me):
+                joiner.transport.send(asked, JoinRequest(joiner.me, NODE, 1, 10, 9, 3))
+            await until(lambda: running)
+            assert running == [seed.me]

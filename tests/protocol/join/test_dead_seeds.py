@@ -148,7 +148,7 @@ def test_a_mass_join_asks_busy_seeds_no_more_often_than_without_the_hurry(monkey
         world.add_members(100, seeds=seeds)
         world.start(seeds)
         world.expect_agreement(30.0)
-        world.set_processors(Processors(accepted=0.1, members=1))
+        world.set_processors(Processors(accepted=0.3, members=1))
         world.watch(lambda sender, message: sent.update([type(message)]))
         world.start()
         world.expect_agreement(60.0)

@@ -8,7 +8,7 @@ import pytest
 
 from rapid.detection.alert import AlertReason
 from rapid.protocol.frozen_texts import REASONS
-from rapid.protocol.join.join_attempt import OBSERVER_WAIT
+from rapid.protocol.join.join_attempt import BUSY_WAIT, OBSERVER_WAIT
 from rapid.protocol.join.outcome import GaveUp
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
@@ -154,3 +154,35 @@ def test_only_a_seed_takes_joiners_along_and_never_another_seed():
     assert electing.attempt.serves(request)
     electing.attempt.withdraw(0.2)
     assert not electing.attempt.serves(request)
+
+
+@pytest.mark.parametrize(("running", "patience"), [(2, 0.95 + BUSY_WAIT), (3, 1.25)])
+def test_it_waits_for_the_seed_that_it_has_asked_if_that_runs(running, patience):
+    joiner = follower()
+    joiner.attempt.on_seed_runs(at(running), 0.95 * WAIT)
+    assert joiner.next_request()[:2] == (pytest.approx(patience * WAIT), at(3))
+
+
+def test_a_seed_does_not_wait_for_a_busy_one_since_its_vote_is_needed():
+    joiner = Joiner(2, 1, 3)
+    joiner.attempt.on_seed_runs(at(2), 0.1)
+    assert joiner.next_request()[:2] == (WAIT / 4, at(3))
+
+
+def test_one_of_the_first_joiners_returns_to_its_seed_where_a_crowd_may_have_followed():
+    joiner = follower()
+    joiner.is_referred(0.1, attempt=1)
+    assert joiner.next_request()[:2] == (0.1 + OBSERVER_WAIT * WAIT, at(2))
+
+
+@pytest.mark.parametrize(("expected", "asked"), [(2, {2, 3, 4}), (3, {2, 3, 4}), (4, {2})])
+def test_it_asks_the_lowest_seed_only_if_the_election_needs_it(expected, asked):
+    joiners = [Joiner(2, 3, 4, rng=rng, founds=True, expected=expected) for rng in range(20)]
+    assert {one.asked_first[0] for one in joiners} == set(map(at, asked))
+
+
+@pytest.mark.parametrize(("expected", "stays"), [(2, True), (3, False)])
+def test_it_leaves_the_crowd_of_a_higher_seed_only_if_the_election_needs_it(expected, stays):
+    joiner = Joiner(3, 2, founds=True, expected=expected)
+    joiner.attempt.on_replied(JoinReply(at(3), JoinStatus.NOT_A_MEMBER, None, 0, attempt=1, crowd=32), 0.1)
+    assert (joiner.next_request()[0] > WAIT) is stays
