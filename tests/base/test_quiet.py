@@ -94,7 +94,8 @@ async def main():
     # what cannot be done is raised, and nothing else
     await refused(rapid.Cluster(a.endpoint, settings=S).start, rapid.BindError)
     for nowhere in (["127.0.0.1:1", "nowhere.invalid:7400"], seeds):
-        await refused(rapid.Cluster(ANY, seeds=nowhere, settings=NOT_JOINED).start, rapid.JoinError)
+        lonely = rapid.Cluster(ANY, seeds=nowhere, bootstrap_expect=2, settings=NOT_JOINED)
+        await refused(lonely.start, rapid.JoinError)
 
     # bytes of a stranger
     reader, writer = await asyncio.open_connection(*a.endpoint)

@@ -7,7 +7,7 @@ import pytest
 from rapid.overlay import configuration
 from rapid.protocol.context import Context
 from rapid.protocol.lease.leasing import Leasing
-from rapid.protocol.lease.own_lease import OwnLease
+from rapid.protocol.lease.renewal import Renewal
 from rapid.protocol.persistence import Persistence
 from rapid.protocol.recovery import embargo, search
 from rapid.protocol.recovery.absence import Absence
@@ -29,7 +29,7 @@ def a_new_cluster_does_not_wait(plant):
 
 
 def an_outranked_cluster_goes_on(plant):
-    plant.setattr(Rivals, "_restart_embargo", lambda *_: None)
+    plant.setattr(Rivals, "restart_embargo", lambda *_: None)
 
 
 def an_embargo_is_not_passed_on(plant):
@@ -70,8 +70,7 @@ def a_restart_keeps_the_token(plant):
 
 
 def only_voters_are_keepers(plant):
-    plant.setattr(OwnLease, "_order_keepers", lambda self, mine: list(mine.voters))
-    plant.setattr(OwnLease, "list_relays", lambda *_: [])
+    plant.setattr(Renewal, "_order_relays", lambda *_: [])
 
 
 def a_suspension_goes_unnoticed(plant):

@@ -88,7 +88,7 @@ def transfers_dawdle(plant):
 
 
 def last_calls_are_cancelled(plant):
-    plant.setattr(HandOff, "_finish_calls", lambda *_: asyncio.sleep(0, True))
+    plant.setattr(HandOff, "_finish_calls", lambda *_, **__: asyncio.sleep(0, True))
 
 
 def an_unknown_outcome_counts_as_a_refusal(plant):
