@@ -22,8 +22,8 @@ class UpdateProcedure:
         self._attempts = 0
         self.due = now
 
-    def ask(self, view: Configuration, now: float, *, takes_own_requests: bool = False) -> None:
-        """Send the update request to the members that report it in this configuration."""
+    def ask(self, view: Configuration, now: float, *, takes_own_requests: bool = False) -> bool:
+        """Send the update request to the members that report it. Return whether it has asked the voters."""
         context = self._context
         repeats = self._attempts + 1 - VOTERS_ONLY  # until then, each attempt asks other members
         self.due = now + backoff(
@@ -31,7 +31,9 @@ class UpdateProcedure:
         )
         self.due += context.delays.gossip_pause(now)  # under load, the request is more likely slow than lost
         request = UpdateRequest(context.me, self.wanted, view.cluster_id, view.version)
-        for endpoint in asked(view, context.me, self._attempts, takes_own_requests=takes_own_requests):
-            if endpoint != context.me:
-                context.outbox.send(endpoint, request)
+        recipients = asked(view, context.me, self._attempts, takes_own_requests=takes_own_requests)
+        others = [endpoint for endpoint in recipients if endpoint != context.me]
+        for endpoint in others:
+            context.outbox.send(endpoint, request)
         self._attempts += 1
+        return bool(others) and view.asks_voters
