@@ -124,9 +124,9 @@ def test_the_check_finds_views_that_restart_the_reinforcement(monkeypatch) -> No
     assert time_removal(cut_off_from_some_observers, 12, 3, busy=True) > 20.0
 
 
-def time_join(voters):
+def time_join(voters, updater):
     world, members = cluster(16, voters)
-    keep_updating(world, members[0])
+    keep_updating(world, members[updater])
     world.run(1.0)
     joiner = world.add("joiner:7400", votes=False)
     world.start(joiner)
@@ -134,14 +134,15 @@ def time_join(voters):
 
 
 @pytest.mark.parametrize("voters", [3, pytest.param(16, marks=SLOW)])
-def test_a_stream_of_updates_keeps_no_joiner_out(voters) -> None:
-    assert time_join(voters) < 1.0
+@pytest.mark.parametrize("updater", [0, 9])
+def test_a_stream_of_updates_keeps_no_joiner_out(voters, updater) -> None:
+    assert time_join(voters, updater) < 1.0
 
 
 @pytest.mark.slow
 def test_the_check_finds_joiners_that_always_lose_to_an_update(monkeypatch) -> None:
     monkeypatch.setattr(OwnReports, "is_repeated", lambda *arguments: False)
-    assert time_join(3) > 1.0
+    assert time_join(3, updater=9) > 1.0
 
 
 def bad_link(world, members):

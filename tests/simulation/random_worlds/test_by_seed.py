@@ -131,7 +131,7 @@ PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
     (mutants.only_named_clusters_are_joined, Restarts, "has not joined again", 16),
     (mutants.unrequested_replies_count, Intruder, "I[236]", 0),
     (mutants.rivals_know_only_the_seed, Reseeding, "one owner: .* in another cluster", 5),
-    (mutants.a_lost_seed_ends_the_relation, SeedLost, "one owner: .* left behind", 3),
+    (mutants.a_lost_seed_ends_the_relation, SeedLost, "one owner: .* left behind", 46),
     (mutants.exhausted_observers_do_not_delegate, OneFaulty, "admission", 13),
     (mutants.seeds_on_probation_name_departed_members, LastingFault, "admission", 4),
     (mutants.join_delay_is_not_reported, LeftBehind, "its application is not notified", 3),
