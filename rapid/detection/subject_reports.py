@@ -28,6 +28,7 @@ class SubjectReports:
         "suppressed",
         "dismissed",
         "down",
+        "echoed",
         "expired",
         "change",
         "inferred",
@@ -56,6 +57,8 @@ class SubjectReports:
         """The reported rings whose report has not been withdrawn."""
         self.refused: int = 0
         """Those among them whose observer was refused a connection."""
+        self.echoed: int = 0
+        """Those among them whose observer only repeats the reports of others."""
         self.revisions: dict[int, int] | None = None
         """The revisions of the reports by ring, where they are not 0; None when all are 0."""
         self.leaving: int = 0
@@ -137,6 +140,8 @@ class SubjectReports:
         self.down = self.down & ~new if alert.status is WITHDRAWN else self.down | new
         is_refusal = alert.status is DOWN and alert.reason is AlertReason.REFUSED
         self.refused = self.refused | new if is_refusal else self.refused & ~new
+        is_echo = alert.status is DOWN and alert.reason is AlertReason.REINFORCED
+        self.echoed = self.echoed | new if is_echo else self.echoed & ~new
         if alert.revision:
             self.revisions = self.revisions or {}
             for ring in range(new.bit_length()):

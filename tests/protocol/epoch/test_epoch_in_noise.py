@@ -60,6 +60,19 @@ def test_an_observer_objects_when_the_noise_explains_the_reports_and_echoes_them
     assert (alone.stats["objections"], alone.stats["reinforcements"]) == (objects, not objects)
 
 
+@pytest.mark.parametrize(("first_hand", "answer"), [(0, Status.WITHDRAWN), (1, Status.DOWN)])
+def test_echoes_alone_are_not_echoed(first_hand, answer):
+    """Otherwise two groups of observers could remove a member long after a partition has healed."""
+    alone = Alone()
+    subject = alone.subject
+    rings = others_than(alone.rings(subject))[:5]
+    reports = [alone.down(subject, ring) for ring in rings[:first_hand]]
+    echo = alone.down(subject, sum(rings[first_hand:]))._replace(reason=AlertReason.REINFORCED)
+    alone.hears(0.0, alerts=(*reports, echo))
+    alone.run(REVIEW + 1.0)
+    assert own_alerts(alone) == [(answer, alone.rings(subject))]
+
+
 def test_an_echoed_report_stands_until_the_subject_has_answered_anew():
     alone, subject = with_unstable_subject(noisy=False)
     for _ in range(5):
