@@ -28,13 +28,12 @@ class SubjectReports:
         "suppressed",
         "dismissed",
         "down",
-        "echoed",
         "expired",
         "change",
         "inferred",
         "leaving",
         "observers",
-        "refused",
+        "_by_reason",
         "reported",
         "revisions",
         "subject",
@@ -55,10 +54,8 @@ class SubjectReports:
         """The rings on which an UP or DOWN report was ever received."""
         self.down: int = 0
         """The reported rings whose report has not been withdrawn."""
-        self.refused: int = 0
-        """Those among them whose observer was refused a connection."""
-        self.echoed: int = 0
-        """Those among them whose observer only repeats the reports of others."""
+        self._by_reason: dict[AlertReason, int] | None = None
+        """Those rings by the reason of their report; None for a joiner or an update."""
         self.revisions: dict[int, int] | None = None
         """The revisions of the reports by ring, where they are not 0; None when all are 0."""
         self.leaving: int = 0
@@ -82,6 +79,16 @@ class SubjectReports:
     def rings(self) -> int:
         """The rings on which the subject is reported now."""
         return self.down | self.leaving
+
+    @property
+    def refused(self) -> int:
+        """The reported rings whose observer was refused a connection."""
+        return self._by_reason.get(AlertReason.REFUSED, 0) if self._by_reason else 0
+
+    @property
+    def echoed(self) -> int:
+        """The reported rings whose observer only repeats the reports of others."""
+        return self._by_reason.get(AlertReason.REINFORCED, 0) if self._by_reason else 0
 
     @property
     def covered(self) -> int:
@@ -138,10 +145,10 @@ class SubjectReports:
             return
         self.reported |= new
         self.down = self.down & ~new if alert.status is WITHDRAWN else self.down | new
-        is_refusal = alert.status is DOWN and alert.reason is AlertReason.REFUSED
-        self.refused = self.refused | new if is_refusal else self.refused & ~new
-        is_echo = alert.status is DOWN and alert.reason is AlertReason.REINFORCED
-        self.echoed = self.echoed | new if is_echo else self.echoed & ~new
+        if self.removes:
+            self._by_reason = kept = {why: rings & ~new for why, rings in (self._by_reason or {}).items()}
+            if alert.status is DOWN:
+                kept[alert.reason] = kept.get(alert.reason, 0) | new
         if alert.revision:
             self.revisions = self.revisions or {}
             for ring in range(new.bit_length()):
