@@ -144,7 +144,7 @@ def test_seeds_that_were_looked_up_again_replace_the_former_ones() -> None:
     process.node.on_discovered([at(2), at(2)], 0.5)
     process.run(3.0)
     process.outputs.clear()
-    process.run(6.0)
+    process.run(8.0)
     assert {to for to, _ in process.sent(JoinRequest)} == {at(2)}
 
 

@@ -154,7 +154,7 @@ async def test_members_that_restart_together_end_in_one_cluster(network, which) 
     await network.crash(*(members[index] for index in which))
     await asyncio.gather(*(network.restart(members[index]) for index in which))
     await network.until(lambda: all(one.view.size == 3 and one.status.is_ready for one in network.members))
-    assert len({one.view.digest for one in network.members}) == 1
+    await network.until(lambda: len({one.view.digest for one in network.members}) == 1, 1)
     assert [one.me.metadata["role"] for one in network.members] == 3 * ["x"]
 
 

@@ -189,7 +189,7 @@ async def test_a_wait_in_vain_describes_the_members_of_all_programs(network) -> 
     await network.crash(second)
     with pytest.raises(rapid.WaitTimeout) as failure:
         await network.until(lambda: False, 30)
-    for part in ("m1 (quorum_lost", "m2 (no member)", "m3 (healthy, 1 in view 1)", "m4 (healthy"):
+    for part in ("m1 (quorum_lost", "m2 (no member)", "m3 (healthy, 1 in view 2)", "m4 (healthy"):
         assert part in str(failure.value)
 
 

@@ -149,9 +149,9 @@ def test_a_full_disk_is_said_once_and_its_lost_lines_when_there_is_room_again(pi
         wait_until(lambda: stats["lines_dropped:disk"] == 2)
         os.dup2(pipe.writing, descriptor)
         writer.write("third")
-        complaint, first, second = pipe.read(lambda lines: len(lines) == 3)
-        assert complaint == "rapid agent: cannot write to disk: No space left on device"
-        assert (first, second) == ("2 missing", "third")
+        lines = pipe.read(lambda lines: len(lines) == 3)
+        lines.remove("rapid agent: cannot write to disk: No space left on device")  # from another thread
+        assert lines == ["2 missing", "third"]
         assert writer.close(20) == 0
     finally:
         os.close(descriptor)
