@@ -25,8 +25,8 @@ from rapid.protocol.epoch.timer import Timer
 from rapid.protocol.lease.offers import has_offers
 
 REQUESTS = Status.LEAVING, Status.UPDATED
-LONGEST_WAIT = 2
-"""For how many leases a request is expected at most."""
+LONGEST_WAIT, OFFERS_WAIT = 2, 4
+"""For how many leases a request is expected at most, and an offer, which a start's connections delay."""
 
 
 def list_judged(cut: Cut) -> list[Removal | Member]:
@@ -130,7 +130,8 @@ class Requests:
         have_all_asked = len(self._asked) == self._configuration.size
         self._quiet_at = now if have_all_asked else min(now + window + lag, latest) + delays.latency
         pause = settings.fast_round_timeout * delays.patience(now)
-        self._expected_until = min(now + pause, self._first + LONGEST_WAIT * self._context.lease.duration)
+        leases = OFFERS_WAIT if self._expects_offers else LONGEST_WAIT
+        self._expected_until = min(now + pause, self._first + leases * self._context.lease.duration)
 
     def _find_turn(self, own: Cut, now: float) -> float:
         """Return when this voter may propose requests: later for each earlier voter that is not reported."""

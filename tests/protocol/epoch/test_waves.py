@@ -192,6 +192,13 @@ def test_the_wait_for_an_expected_request_grows_with_the_load_up_to_a_limit():
     assert wait_for_two(root) == pytest.approx(LONGEST_WAIT * LEASE)
 
 
+def test_the_offers_of_an_overloaded_start_are_expected_for_longer():
+    root = Proband(ROOT)
+    queue_up(root.context.delays, 1.0, 1.0)
+    root.receive(1.0, alerts=tuple(update(one, WORK) for one in root.others[:2]))
+    assert proposes_at(root, 1.0) - 1.0 > LONGEST_WAIT * LEASE
+
+
 def test_the_removal_of_a_failed_member_waits_for_no_expected_request():
     root = Proband(ROOT)
     root.epoch.requests.on_late(update(root.others[-1]))
