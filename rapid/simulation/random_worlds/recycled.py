@@ -32,6 +32,7 @@ class Recycled(RandomWorld):
             world.add(f"cache{number}:7400", seeds=seeds, merge=self.merging, cluster_name=first)
             for number in range(size)
         ]
+        self.first_seeds = self.first[: len(seeds)]
         self.lost = self.first if named else self.first[len(seeds) :]
         """The addresses of which some are reassigned to the second service."""
         self.seeds = [f"jobs{number}:7400" for number in range(rng.randint(1, 3))]
@@ -58,6 +59,10 @@ class Recycled(RandomWorld):
             world.start(address)
             world.run(rng.choice((0.0, 0.5, 5.0)))
         world.run(60.0)
+        if 2 * len(set(gone).intersection(self.first_seeds)) >= len(self.first_seeds):
+            # this looks like the rollout of a new name, so work stops until the seeds are corrected
+            remaining = [address for address in self.first if address not in gone]
+            world.set_seeds(remaining, remaining[:1])
         self.settle(quiet=20.0)
 
 
