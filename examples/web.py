@@ -26,7 +26,7 @@ def create_app(member: Callable[[], rapid.Cluster]) -> FastAPI:
     async def ask_owner(user: str, cluster: CurrentCluster, request: Request) -> dict[str, str]:
         for owner in cluster.view.ring().owners(user, cluster.view.size):
             try:
-                greeting = await request.state.peers.call(owner, user.encode(), timeout=3)
+                greeting = await request.state.peers.call(owner, user.encode(), timeout=5)
                 return {"owner": str(owner.endpoint), "greeting": greeting.decode()}
             except rapid.NotExecuted:
                 continue  # that replica is starting, stopping or unreachable, so ask the next

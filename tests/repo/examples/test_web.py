@@ -49,7 +49,7 @@ async def test_a_crash_fails_only_the_users_of_that_replica_until_its_removal(ne
 @rapid.testing.virtual(strict=True)
 async def test_a_clean_stop_finishes_slow_work(network):
     async def work(sender, user):
-        return await asyncio.sleep(2.9, user)  # just within the timeout of the call
+        return await asyncio.sleep(3, user)  # the longest call that a stop promises to finish
 
     with mock.patch("examples.web.greet", work):
         first, second, _ = await network.serve(3, create_app)
