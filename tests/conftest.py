@@ -18,6 +18,7 @@ from tests.support.waiting import wait_until
 
 pytest_plugins = [
     "rapid.testing.fixtures",
+    "tests.support.leaks",
     "tests.support.parts",
     "tests.support.requirements",
     "tests.real.platforms.selection",
