@@ -135,14 +135,25 @@ async def test_a_restarted_member_has_no_quorum_until_the_others_answer(tmp_path
     async def run(token: rapid.FencingToken) -> None:
         ran.append(token)
 
+    def list_views() -> list[rapid.View]:
+        return [change.view for change in changes if isinstance(change, rapid.ViewChange)]
+
     first = await member(a.endpoint, tmp_path / "a")
+    changes: list[rapid.Change] = []
+    first.subscribe(changes.append)
     async with rapid.singleton(first, run):
         await until(lambda: first.status.state == "quorum_lost")
         await asyncio.sleep(0.5)
         assert not ran
-        second = await member(b.endpoint, tmp_path / "b", seeds=[a.endpoint])
+        assert first.view == b.view
+        second = Cluster(b.endpoint, state=tmp_path / "b", settings=LOCAL, seeds=[a.endpoint])
+        assert await second.start() == b.view
         await until(lambda: first.status.state == second.status.state == "healthy")
-        assert first.view == second.view == b.view
+        await until(lambda: ran and first.view == second.view)
+        # later views, such as the one with the singleton's offer, keep every member
+        await until(lambda: first.view in list_views())
+        for view in list_views():
+            assert (view.cluster_id, view.members) == (b.view.cluster_id, b.view.members)
     await asyncio.gather(first.close(), second.close())
 
 
