@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import tomllib
 from collections.abc import Iterator
 from functools import cache
@@ -33,7 +34,10 @@ def logged_by(package: Path) -> set[Logged]:
 
 
 def _logged_in(file: Path) -> Iterator[Logged]:
-    tree = ast.parse(file.read_text(encoding="utf-8"), str(file))
+    source = file.read_text(encoding="utf-8")
+    if not re.search(r"\b(log|_report_limited)\b", source):
+        return  # parsing all files takes seconds
+    tree = ast.parse(source, str(file))
     constants = {
         target.id: node.value.value
         for node in tree.body
@@ -41,7 +45,7 @@ def _logged_in(file: Path) -> Iterator[Logged]:
         for target in node.targets
         if isinstance(target, ast.Name)
     }
-    for node in ast.walk(tree):
+    for node in (one for one in ast.walk(tree) if isinstance(one, ast.Call)):
         match node:
             case ast.Call(func=ast.Attribute(value=ast.Name(id="log"), attr=method)) if method in NO_EVENTS:
                 continue

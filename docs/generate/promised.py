@@ -37,12 +37,14 @@ def read_manual() -> str:
     return " ".join([read_guides(), *(word for found in names for word in (found.doc or "").split())])
 
 
+@cache
 def is_promised_counter(name: str) -> bool:
     """Return whether the manual names a counter, as a key of ``stats`` or as a metric."""
     family, _, reason = name.partition(":")
     label = rf'\{{[^}}]*"[^"]*\b{reason}\b' if reason else ""
     pattern = rf"""[`"']{name}[`"':]|\brapid_{family}_total{label}|`rapid\.{name}`"""
-    return name in ALERTED or re.search(pattern, read_manual()) is not None
+    is_mentioned = (reason or family) in read_manual()  # much faster than the pattern
+    return name in ALERTED or (is_mentioned and re.search(pattern, read_manual()) is not None)
 
 
 def is_promised_event(event: str) -> bool:

@@ -83,6 +83,7 @@ def _string(node: ast.stmt | None) -> str | None:
     return None
 
 
+@cache
 def resolve(module: str, name: str) -> Definition | None:
     """Follow imports to the definition of a name. Return None for submodules and foreign names."""
     own = {found.name: found for found in definitions(module, tree(module).body)}
