@@ -288,7 +288,7 @@ async def integrations(scene: Scene, size: int) -> None:
     bare = grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
     for name, channel in ("without rapid", bare), ("FollowingChannel", FollowingChannel(first, "grpc")):
         call = (await scene.enter(channel)).unary_unary("/Test/Echo")
-        await scene.repeat(f"gRPC call, {name}", lambda: call(b"request"))  # noqa: B023
+        await scene.repeat(f"gRPC call, {name}", lambda: call(b"request"))  # noqa: B023 - awaited here
     await scene.repeat("Prometheus scrape", exposition(first))
     admin = Admin(first, token=TOKEN)
     await scene.repeat("admin, GET /view", lambda: request(admin, "/view"))

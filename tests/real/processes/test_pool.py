@@ -101,9 +101,9 @@ async def test_the_pools_follow_a_rolling_restart_a_kill_and_a_full_restart():  
             loads = [asyncio.create_task(load(ask)) for ask in (ask_http, ask_grpc) * 3]
             for at, server in enumerate(servers):
                 server.terminate()
-                await until(lambda: server.pid not in list_pids())  # noqa: B023
+                await until(lambda: server.pid not in list_pids())  # noqa: B023 - awaited here
                 seen = len(answers)
-                await until(lambda: len(answers) > seen + 4 * len(loads))  # noqa: B023
+                await until(lambda: len(answers) > seen + 4 * len(loads))  # noqa: B023 - awaited here
                 server.stdin.close()
                 await asyncio.to_thread(server.wait, 60)
                 servers[at] = start(at)

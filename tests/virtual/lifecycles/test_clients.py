@@ -72,7 +72,7 @@ async def test_clients_follow_many_immediate_restarts_of_fixed_seeds(network, en
     for _ in range(6):
         await getattr(network, end)(*servers)
         servers = await asyncio.gather(*map(network.restart, servers))
-        await network.until(lambda: agree(servers, clients), 20)  # noqa: B023
+        await network.until(lambda: agree(servers, clients), 20)  # noqa: B023 - awaited here
     assert not wrong
     assert not any(one.stats["rejoins_damped"] for one in clients)
 
