@@ -31,9 +31,6 @@ async def serving(address: str, answer: Answer) -> AsyncIterator[None]:
             reply = await answer(request)
             writer.write(_line({**reply, "id": request["id"]}))
 
-        talk = asyncio.current_task()
-        assert talk is not None, "the server makes one for each connection"
-        talks[talk] = writer
         try:
             async with asyncio.TaskGroup() as tasks:
                 async for line in reader:
@@ -43,13 +40,22 @@ async def serving(address: str, answer: Answer) -> AsyncIterator[None]:
         except* (ConnectionError, ValueError):
             pass  # whoever is gone, or does not speak like this, asks again or does not
         finally:
-            del talks[talk]
             writer.close()
 
-    server = await asyncio.start_server(converse, host, int(port), limit=_LINE_LIMIT)
+    def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # not a coroutine: a connection must be known before its task runs, or a stop would miss it
+        if is_stopping:
+            writer.close()
+        else:
+            talks[talk := asyncio.create_task(converse(reader, writer))] = writer
+            talk.add_done_callback(talks.pop)
+
+    is_stopping = False
+    server = await asyncio.start_server(accept, host, int(port), limit=_LINE_LIMIT)
     try:
         yield
     finally:
+        is_stopping = True
         server.close()
         ending = list(talks)
         for writer in talks.values():

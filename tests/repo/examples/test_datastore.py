@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import socket
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 
@@ -14,7 +15,7 @@ from examples.datastore.membership import follow
 from examples.datastore.serialiser import Conflict, Deposed, Serialiser
 from examples.datastore.server import Server
 from examples.datastore.storage import Entry, Storage, Value
-from examples.datastore.wire import Channel
+from examples.datastore.wire import Channel, serving
 from rapid import Cluster, Settings
 from rapid._tools.bench.addresses import free_addresses
 
@@ -251,3 +252,16 @@ async def test_the_views_of_a_cluster_determine_the_serialiser() -> None:
         values = [server.storage.values["x"].value for server in servers if server is not leader]
         assert 2 in values
         assert leader.storage.values["x"].value in (1, 2)
+
+
+@pytest.mark.parametrize("turns", range(3, 7))  # before the third, asyncio has not made the connection
+async def test_a_connection_that_arrives_during_a_stop_is_closed(turns: int) -> None:
+    [address] = free_addresses(1)
+    host, _, port = address.rpartition(":")
+    with socket.socket() as client:
+        async with serving(address, Server(address, []).answer):
+            client.connect((host, int(port)))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+        client.setblocking(False)
+        assert await asyncio.wait_for(asyncio.get_running_loop().sock_recv(client, 1), 30) == b""
