@@ -146,7 +146,7 @@ def test_what_is_not_supported_is_refused_by_name(db: sqlite3.Connection, policy
 def test_a_quotient_that_is_not_rounded_is_refused(db: sqlite3.Connection, quotient: str) -> None:
     model = Model(db, f"CREATE CONSTRAINT c AS {DECIDED} GROUP BY member CHECK {quotient} <= 1")
     with pytest.raises(PolicyError, match="multiply the other side instead"):
-        model.solve()
+        model.solve(60)
 
 
 def test_a_decision_needs_a_foreign_key_and_its_table_a_primary_key(db: sqlite3.Connection) -> None:
@@ -189,16 +189,16 @@ def test_a_view_of_the_database_cannot_read_decisions(db: sqlite3.Connection) ->
 def test_what_cannot_be_added_up_is_bad_data(db: sqlite3.Connection, value: object) -> None:
     db.execute("UPDATE shards SET load = ?", (value,))
     with pytest.raises(DataError, match=f"usage: {value!r} is not a"):
-        Model(db, USAGE + "CREATE CONSTRAINT c AS SELECT * FROM usage CHECK load < 9").solve()
+        Model(db, USAGE + "CREATE CONSTRAINT c AS SELECT * FROM usage CHECK load < 9").solve(60)
 
 
 @pytest.mark.parametrize("load", [2**60, 2**62 - 1])
 def test_numbers_that_are_too_large_to_add_up_are_bad_data(db: sqlite3.Connection, load: int) -> None:
     db.execute("UPDATE shards SET load = ?", (load,))
     with pytest.raises(DataError, match=r"c: .*too large"):
-        Model(db, USAGE + "CREATE CONSTRAINT c AS SELECT * FROM usage MAXIMIZE -max(load)").solve()
+        Model(db, USAGE + "CREATE CONSTRAINT c AS SELECT * FROM usage MAXIMIZE -max(load)").solve(60)
     with pytest.raises(DataError, match="c: "):
-        Model(db, f"CREATE CONSTRAINT c AS {DECIDED} GROUP BY zone CHECK sum(load) * sum(load) > 0").solve()
+        Model(db, f"CREATE CONSTRAINT c AS {DECIDED} GROUP BY zone CHECK sum(load) * sum(load) > 0").solve(60)
 
 
 def test_what_sqlite_cannot_calculate_is_bad_data(db: sqlite3.Connection) -> None:
@@ -217,7 +217,7 @@ def test_a_contradiction_names_the_constraints_that_take_part(db: sqlite3.Connec
         CREATE CONSTRAINT together AS SELECT * FROM shards CHECK all_equal(controllable__member)
     """
     with pytest.raises(Infeasible) as raised:
-        Model(db, policy).solve()
+        Model(db, policy).solve(60)
     assert raised.value.constraints == ("capacity", "together")
     assert raised.value.is_minimal
     assert "capacity, together" in str(raised.value)
@@ -233,7 +233,7 @@ def test_without_time_there_is_no_plan_and_no_contradiction(db: sqlite3.Connecti
         model.solve(deadline=0)
     with pytest.raises(SettingsError, match="deadline"):
         model.solve(deadline=float("nan"))
-    assert len(model.solve().moves) == 5
+    assert len(model.solve(60).moves) == 5
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,7 @@ def db(path: str) -> Iterator[sqlite3.Connection]:
 )
 def test_an_aggregate_over_no_rows_has_a_value(db: sqlite3.Connection, goal: str, worth: int) -> None:
     policy = "CREATE CONSTRAINT c AS SELECT * FROM shards WHERE load > 9 AND controllable__member = 'm0'"
-    (objective,) = Model(db, f"{policy} MAXIMIZE {goal}").solve().objectives
+    (objective,) = Model(db, f"{policy} MAXIMIZE {goal}").solve(60).objectives
     assert objective.value == worth
 
 

@@ -78,7 +78,7 @@ def test_text_is_accepted_where_it_is_text_or_a_plain_number():
 def test_numeric_metadata_is_read_or_named_once(text, value, caplog):
     with tables([], []) as db:
         db.commit()
-        placement = Placement(db, CAPACITY, columns={"capacity": 100})
+        placement = Placement(db, CAPACITY, columns={"capacity": 100}, deadline=60)
         for now in (view(version, member(1, capacity=text)) for version in (1, 2)):
             placement.place(now.token, now)
         assert db.execute("SELECT capacity FROM members").fetchall() == [(value or 100,)]
@@ -91,8 +91,8 @@ def test_a_column_that_is_not_filled_or_does_not_exist_is_named(caplog):
     with tables([], [60]) as db:
         db.commit()
         with pytest.raises(DataError, match="members with the column 'capacty'"):
-            Placement(db, CAPACITY, columns={"capacty": 1}).place(now.token, now)
-        Placement(db, CAPACITY, columns={}).place(now.token, now)
+            Placement(db, CAPACITY, columns={"capacty": 1}, deadline=60).place(now.token, now)
+        Placement(db, CAPACITY, columns={}, deadline=60).place(now.token, now)
     assert "add it to columns" in caplog.text
     assert "capacity" in caplog.text
 
@@ -154,7 +154,7 @@ def test_a_policy_is_read_as_editors_save_it(encoding, newline, tmp_path):
 
 def test_missing_members_are_named():
     with tables([], [1]) as db, pytest.raises(Infeasible, match="members has no rows"):
-        Model(db, CAPACITY).solve()
+        Model(db, CAPACITY).solve(60)
 
 
 def test_other_databases_are_refused_by_name():
@@ -169,7 +169,7 @@ def file(tmp_path):
     path = str(tmp_path / "tables.sqlite")
     with closing(sqlite3.connect(path)) as db:
         db.executescript(SCHEMA)
-        yield path, db, Placement(db, CAPACITY, columns={"capacity": 1})
+        yield path, db, Placement(db, CAPACITY, columns={"capacity": 1}, deadline=60)
 
 
 async def test_tables_of_a_newer_format_are_refused_by_all_readers_and_writers(file):

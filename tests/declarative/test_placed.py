@@ -52,7 +52,7 @@ def db(path: str) -> Iterator[sqlite3.Connection]:
 
 @pytest.fixture
 def placement(db: sqlite3.Connection) -> Placement:
-    return Placement(db, POLICY, columns={})
+    return Placement(db, POLICY, columns={}, deadline=60)
 
 
 @pytest.fixture
@@ -149,7 +149,7 @@ def test_a_later_use_reads_the_database_of_its_own_directory(
             monkeypatch.chdir(folder)
             with closing(sqlite3.connect("placement.sqlite", isolation_level=None)) as db:
                 db.executescript(SCHEMA)
-                Placement(db, POLICY, columns={}).place(now.token, now)
+                Placement(db, POLICY, columns={}, deadline=60).place(now.token, now)
                 assert runner.run(asyncio.wait_for(placed(now), 30)) == where(db)
         monkeypatch.chdir(tmp_path)
         copy = pickle.loads(pickle.dumps(placed))

@@ -48,7 +48,7 @@ def db() -> Iterator[sqlite3.Connection]:
 
 @pytest.fixture
 def placement(db: sqlite3.Connection) -> Placement:
-    return Placement(db, POLICY, columns={"capacity": 10, "zone": "?"})
+    return Placement(db, POLICY, columns={"capacity": 10, "zone": "?"}, deadline=60)
 
 
 def everything(db: sqlite3.Connection) -> list[list[object]]:
@@ -156,7 +156,7 @@ def test_a_leader_that_is_replaced_while_it_solves_writes_first_or_not_at_all(
     path = f"{tmp_path}/placement.sqlite"
     connections = [sqlite3.connect(path, isolation_level=None, timeout=0.01) for _ in range(2)]
     connections[0].executescript(SCHEMA)
-    old, new = (Placement(db, POLICY, columns={"capacity": 10}) for db in connections)
+    old, new = (Placement(db, POLICY, columns={"capacity": 10}, deadline=60) for db in connections)
     first, second = view(1, member(1), member(2)), view(2, member(2), member(3))
     solve = old._model.solve
 
@@ -206,7 +206,7 @@ def test_the_application_may_have_its_own_kind_of_rows(db: sqlite3.Connection) -
 
     db.row_factory = as_dict
     now = view(1, member(1), member(2))
-    plan = Placement(db, POLICY, columns={"capacity": 10}).place(now.token, now)
+    plan = Placement(db, POLICY, columns={"capacity": 10}, deadline=60).place(now.token, now)
     assert plan is not None
     assert len(plan.moves) == 4
     plan.write(db)
@@ -229,7 +229,7 @@ def test_where_things_were_is_known_whatever_happens_to_those_who_refer_to_a_mem
     db = sqlite3.connect(":memory:", isolation_level=None)
     request.addfinalizer(db.close)
     db.executescript(SCHEMA.replace("ON DELETE SET NULL", action))
-    placement = Placement(db, POLICY, columns={"capacity": 20, "zone": "?"})
+    placement = Placement(db, POLICY, columns={"capacity": 20, "zone": "?"}, deadline=60)
     first, second = view(1, member(1)), view(2, member(2))
     placement.place(first.token, first)
     plan = placement.place(second.token, second)
@@ -244,6 +244,6 @@ def test_a_connection_with_autocommit_is_committed(request) -> None:
     request.addfinalizer(db.close)
     db.executescript(SCHEMA)
     now = view(1, member(1, capacity="20"))
-    placement = Placement(db, POLICY, columns={"capacity": 10, "zone": "?"})
+    placement = Placement(db, POLICY, columns={"capacity": 10, "zone": "?"}, deadline=60)
     placement.place(now.token, now)
     assert not db.in_transaction

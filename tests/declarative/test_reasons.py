@@ -37,7 +37,7 @@ def db() -> Iterator[sqlite3.Connection]:
 
 def moves(db: sqlite3.Connection, policy: str, *shards: tuple[object, ...]) -> list[tuple[object, ...]]:
     db.executemany("INSERT INTO shards VALUES (?, ?, ?)", shards)
-    return [(move.key[0], move.before, move.reason) for move in Model(db, policy).solve().moves]
+    return [(move.key[0], move.before, move.reason) for move in Model(db, policy).solve(60).moves]
 
 
 def test_the_old_value_is_gone(db: sqlite3.Connection) -> None:
@@ -73,5 +73,5 @@ def test_the_solver_balances_better_than_the_greedy_start(db: sqlite3.Connection
     db.executemany(
         "INSERT INTO shards VALUES (?, ?, NULL)", [(f"s{at}", load) for at, load in enumerate(loads)]
     )
-    (balance,) = Model(db, BALANCE).solve().objectives
+    (balance,) = Model(db, BALANCE).solve(60).objectives
     assert (balance.value, balance.is_proven) == (-6, True)

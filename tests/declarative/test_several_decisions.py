@@ -40,7 +40,7 @@ def test_an_objective_of_one_table_proves_nothing_for_another(database) -> None:
         "INSERT INTO jobs VALUES ('j1', 'a'), ('j2', 'a');",
     )
     better = "CREATE CONSTRAINT c AS SELECT * FROM jobs WHERE controllable__member = 'c' MAXIMIZE count(*)"
-    plan = Model(db, STAY.format("shards", "controllable__member") + better).solve()
+    plan = Model(db, STAY.format("shards", "controllable__member") + better).solve(60)
     assert [objective.value for objective in plan.objectives] == [2, 2]
     assert plan.is_optimal
 
@@ -71,7 +71,7 @@ def test_a_proven_plan_is_the_best_of_all(database, seed: int) -> None:
     goals = rng.sample(GOALS, 2)
     stay = STAY.format("shards", "controllable__member")
     policy = stay + ";".join(f"CREATE CONSTRAINT g{at} AS {goal}" for at, goal in enumerate(goals))
-    plan = Model(db, policy).solve()
+    plan = Model(db, policy).solve(60)
     assert plan.is_optimal
 
     before = [member for (member,) in db.execute("SELECT controllable__member FROM shards ORDER BY shard")]
@@ -100,9 +100,9 @@ def test_rows_are_found_by_a_key_in_another_order_than_the_columns(database) -> 
         "CREATE TABLE r (a TEXT, b TEXT, controllable__member TEXT REFERENCES members, PRIMARY KEY (b, a));"
         "INSERT INTO r VALUES ('x', 'y', NULL), ('y', 'x', 'a'), (NULL, 'z', NULL);"
     )
-    Model(
-        db, "CREATE CONSTRAINT c AS SELECT * FROM r CHECK controllable__member = 'b' OR b = 'x'"
-    ).solve().write(db)
+    Model(db, "CREATE CONSTRAINT c AS SELECT * FROM r CHECK controllable__member = 'b' OR b = 'x'").solve(
+        60
+    ).write(db)
     found = db.execute("SELECT a, b, controllable__member FROM r ORDER BY b").fetchall()
     assert found == [("y", "x", "a"), ("x", "y", "b"), (None, "z", "b")]
 
@@ -114,7 +114,7 @@ def test_two_rows_may_swap_values_that_are_unique(database) -> None:
     )
     swapped = "CASE n WHEN 1 THEN 'b' ELSE 'a' END"
     policy = f"CREATE CONSTRAINT c AS SELECT * FROM r CHECK controllable__member = {swapped}"
-    Model(db, policy).solve().write(db)
+    Model(db, policy).solve(60).write(db)
     assert db.execute("SELECT * FROM r ORDER BY n").fetchall() == [(1, "b"), (2, "a")]
 
 
@@ -144,7 +144,7 @@ def test_a_view_of_the_database_reads_decisions_by_its_columns_and_not_by_names(
     within = (
         "CREATE CONSTRAINT c AS SELECT * FROM shards CHECK controllable__member IN (SELECT member FROM big)"
     )
-    assert Model(db, within).solve().moves == ()
+    assert Model(db, within).solve(60).moves == ()
     for view, column in (("renamed", "place"), ("load", "m")):
         with pytest.raises(DataError, match=f"the view {view} reads a column"):
             Model(db, f"CREATE CONSTRAINT c AS SELECT * FROM {view} CHECK {column} = 'b'")
@@ -161,10 +161,10 @@ def test_a_view_of_the_database_reads_decisions_by_its_columns_and_not_by_names(
 def test_subqueries_mean_what_they_mean_in_sqlite(database, condition: str, holds: bool) -> None:
     policy = f"CREATE CONSTRAINT c AS SELECT * FROM shards CHECK {condition} AND controllable__member != 'a'"
     if holds:
-        assert {move.after for move in Model(database(SHARDS), policy).solve().moves} & {"b"}
+        assert {move.after for move in Model(database(SHARDS), policy).solve(60).moves} & {"b"}
     else:
         with pytest.raises(Infeasible):
-            Model(database(SHARDS), policy).solve()
+            Model(database(SHARDS), policy).solve(60)
 
 
 def test_a_limit_counts_before_the_check(database) -> None:
@@ -182,7 +182,7 @@ def test_computed_columns_can_be_used(database) -> None:
     )
     wanted = "CASE twice WHEN 2 THEN 'a' ELSE 'b' END"
     policy = f"CREATE CONSTRAINT c AS SELECT * FROM r CHECK controllable__member = {wanted}"
-    assert [move.after for move in Model(db, policy).solve().moves] == ["a", "b"]
+    assert [move.after for move in Model(db, policy).solve(60).moves] == ["a", "b"]
 
 
 def test_distinct_rows_have_no_condition(database) -> None:
