@@ -22,7 +22,8 @@ TYPO = """
 import asyncio, rapid
 
 async def main():
-    async with rapid.Cluster("127.0.0.1:0") as cluster, rapid.singleton(cluster, lambda token: tpyo()):
+    cluster = rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local())
+    async with cluster, rapid.singleton(cluster, lambda token: tpyo()):
         while not cluster.stats["work_failures"]:
             await asyncio.sleep(0.01)
 

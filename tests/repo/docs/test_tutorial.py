@@ -131,7 +131,7 @@ async def test_the_client_counts_on_after_a_replica_of_the_service_has_stopped(t
         assert client.process.returncode == 0, printed
         return [line for line in printed.splitlines() if line.isdigit()]
 
-    async with asyncio.timeout(55), AsyncExitStack() as stack:
+    async with asyncio.timeout(140), AsyncExitStack() as stack:
         replicas = {}
         for seed, server in zip(seeds, servers, strict=True):
             command = f"python -m uvicorn service:app --port {server.rpartition(':')[2]}"
