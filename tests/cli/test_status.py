@@ -23,6 +23,8 @@ from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()
+ON_LOAD = ("busy_interpreter", "suspension", "network_degraded")
+"""The codes of the notes that are true of a busy machine, in any test. They have tests of their own."""
 
 
 @pytest.fixture
@@ -34,7 +36,11 @@ def status(capsys, monkeypatch):
         capsys.readouterr()
         code = await asyncio.to_thread(main, ["status", "--timeout", "30", *map(str, arguments)])
         out, err = capsys.readouterr()
-        return code, json.loads(out) if "--json" in arguments else out + err
+        if "--json" not in arguments:
+            return code, out + err
+        report = json.loads(out)
+        findings = [one for one in report["findings"] if one["problem"] or one["code"] not in ON_LOAD]
+        return code, report | {"findings": findings}
 
     return run
 

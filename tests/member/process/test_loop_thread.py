@@ -177,11 +177,12 @@ async def test_close_does_not_wait_for_ever_for_a_thread_that_is_blocked(
     await cluster.start()
     loop_of(cluster).call_soon_threadsafe(blocked.wait)
     with capture_logs() as logs:
-        await cluster.close()
-    assert [line["event"] for line in logs] == [
-        "a member is closed and has not ended in time: something blocks the library's thread"
-    ]
-    blocked.set()
+        try:
+            await cluster.close()
+            events = [line["event"] for line in logs]
+        finally:
+            blocked.set()  # or no later test has the library's thread
+    assert events == ["a member is closed and has not ended in time: something blocks the library's thread"]
     await until(lambda: cluster._feed.closed)
 
 

@@ -16,6 +16,7 @@ import rapid
 from rapid import Cluster, Settings, blocking
 from rapid._member.runtime.contained import DETECTOR_REPLACED, ContainedDetector
 from rapid.detection.failure_detector import FailureDetector, WindowedDetector
+from rapid.testing import virtual
 from rapid.views.view import ViewChange
 from tests.support.waiting import until
 
@@ -230,7 +231,8 @@ async def test_members_whose_detectors_raise_still_remove_who_has_failed() -> No
 
 
 @pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt, GeneratorExit, Odd])
-async def test_what_a_singleton_runs_may_raise_anything(error: type[BaseException]) -> None:
+@virtual  # in real time, a busy machine could cost the lease, and that is logged too
+async def test_what_a_singleton_runs_may_raise_anything(network: Any, error: type[BaseException]) -> None:
     calls = 0
 
     async def run(token: rapid.FencingToken) -> None:
@@ -239,7 +241,7 @@ async def test_what_a_singleton_runs_may_raise_anything(error: type[BaseExceptio
         if calls < 3:
             raise error
 
-    async with Cluster(ANY, settings=LOCAL) as cluster:
+    async with Cluster(network.address(), settings=LOCAL, bootstrap_expect=1) as cluster:
         with capture_logs() as logs:
             async with rapid.singleton(cluster, run, retry=0.001):
                 await until(lambda: calls == 3)

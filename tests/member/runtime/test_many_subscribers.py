@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, ExitStack, closing, contextmanager, suppr
 import pytest
 
 import rapid
+from rapid.testing import virtual
 from tests.support.waiting import until, wait_until
 
 
@@ -57,9 +58,10 @@ async def drain():
 
 
 @pytest.mark.parametrize("kind", BEGIN)
-async def test_the_cost_does_not_depend_on_the_other_subscribers(kind):
+@virtual  # in real time, a timer could fire while the calls are counted
+async def test_the_cost_does_not_depend_on_the_other_subscribers(network, kind):
     costs, others = [], [begin for name, begin in BEGIN.items() if name != "priority"]
-    async with rapid.Cluster("127.0.0.1:0") as member, AsyncExitStack() as stack:
+    async with rapid.Cluster(network.address(), bootstrap_expect=1) as member, AsyncExitStack() as stack:
         await until(lambda: not member._feed.paused)  # which wakes all readers
         for more in (3, 30):
             for begin in others * more:
