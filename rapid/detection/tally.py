@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from rapid.detection.alert import Alert
 from rapid.detection.alert_rules import allowed_rings, find_problem, observers_by_ring
 from rapid.detection.credibility import Credibility
-from rapid.detection.subject_reports import UP, UPDATED, Process, SubjectReports, process_of
+from rapid.detection.subject_reports import UP, UPDATED, WITHDRAWN, Process, SubjectReports, process_of
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Removal
@@ -49,6 +49,11 @@ class Tally:
         return observer is None or not rings & ~allowed_rings(
             self._configuration, reports.ring_observers, alert, observer
         )
+
+    def takes_back(self, alert: Alert) -> bool:
+        """Return whether an alert withdraws a standing report. An objection has no report to withdraw."""
+        reports = self._subjects.get(process_of(alert)) if alert.status is WITHDRAWN else None
+        return reports is not None and bool(reports.down & reports.new_rings(alert))
 
     def problem(self, alert: Alert) -> str | None:
         """Validate an alert. Return the counter name of the reason to reject it, or None."""

@@ -73,6 +73,34 @@ def test_echoes_alone_are_not_echoed(first_hand, answer):
     assert own_alerts(alone) == [(answer, alone.rings(subject))]
 
 
+@pytest.mark.parametrize(
+    ("was_reported", "withdrawn_at", "answers", "answer"),
+    [
+        (True, 2.0, True, Status.WITHDRAWN),
+        (True, 2.0, False, Status.DOWN),
+        (True, 0.0, True, Status.DOWN),
+        (False, 2.0, True, Status.DOWN),  # another observer's objection
+    ],
+)
+def test_a_subject_that_answers_is_not_echoed_while_reports_are_withdrawn(
+    was_reported, withdrawn_at, answers, answer
+):
+    """After a partition, connections recover one by one, and the last reports outlast the timeout."""
+    alone = Alone()
+    subject, links = alone.subject, alone.context.delays.links
+    links.watch((), [at(subject)])
+    for _ in range(3):
+        links.record(at(subject), 0.0, answered=answers)
+    first, *rest = others_than(alone.rings(subject))[:5]
+    report = alone.down(subject, first)
+    alone.hears(0.0, alerts=(report,) * was_reported)
+    withdrawal = report._replace(status=Status.WITHDRAWN, revision=1)
+    for now, alert in sorted({withdrawn_at: withdrawal, 0.5: alone.down(subject, sum(rest))}.items()):
+        alone.hears(now, alerts=(alert,))
+    alone.run(REVIEW + 1.5)
+    assert own_alerts(alone) == [(answer, alone.rings(subject))]
+
+
 def test_an_echoed_report_stands_until_the_subject_has_answered_anew():
     alone, subject = with_unstable_subject(noisy=False)
     for _ in range(5):
