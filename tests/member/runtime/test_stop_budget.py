@@ -247,6 +247,18 @@ def test_the_wait_for_a_successor_is_part_of_the_budget(tmp_path, reason, lease)
     virtual(main)
 
 
+def test_the_last_server_keeps_the_budget_although_no_client_confirms_its_leave():
+    async def main(network):
+        last = await Replica(network, "mmm").start()
+        client = await Replica(network, "mmm", client=True).start(last)
+        client.call(last, [POLL])
+        await asyncio.sleep(1)
+        assert await last.stop() < 8
+        assert "the last server has left" in network.timeline()
+
+    virtual(main)
+
+
 def test_the_last_member_of_fixed_seeds_waits_for_nobody():
     async def main(network):
         last = await Replica(network, "ss").start()
