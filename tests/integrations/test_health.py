@@ -13,6 +13,7 @@ from starlette.routing import Mount
 import rapid
 from rapid import Cluster, Endpoint, Evicted, OtherClusterFound, QuorumLost, QuorumRestored, blocking
 from rapid.integrations.health import Health, answer, live, ready
+from rapid.testing import virtual
 from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, QUICK, cluster_of
@@ -144,4 +145,15 @@ async def test_the_application_refuses_a_websocket() -> None:
 def test_a_member_whose_work_hangs_is_live_and_not_ready() -> None:
     status = rapid.MemberStatus(rapid.MemberState.HEALTHY, None, "the event loop hangs", hung=True)
     code, body = answer("ready", status, None)
-    assert (code, body["live"], body["reason"]) == (503, True, "the event loop hangs")
+    assert (code, body["live"]) == (503, True)
+
+
+@virtual
+async def test_a_probe_needs_no_token_so_it_does_not_quote_a_failed_check(network) -> None:
+    async def check() -> bool:
+        raise OSError("cannot reach postgresql://shop:hunter2@db")
+
+    cluster = await network.add(self_check=check)
+    assert "hunter2" in cluster.status.sick
+    assert (ready(cluster)[0], live(cluster)[0]) == (503, 200)
+    assert "hunter2" not in str([ready(cluster), live(cluster)])

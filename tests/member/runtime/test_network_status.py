@@ -84,7 +84,7 @@ async def test_a_seat_is_shown_and_logged_until_it_ends(network, end) -> None:
     await network.crash(third)
     await network.until(lambda: first.status.seats == second.status.seats == (seat,))
     assert logged("keeps its seat") == {str(seat)}
-    assert health.ready(first)[1]["seats"] == [str(seat)]
+    assert health.problems(first.status)["seats"] == [str(seat)]
     [metric] = [metric for metric in METRICS if metric.name == "rapid.voters.seated"]
     assert list(metric.read(first, None)) == [(1, ())]
     shown = {"cluster_id": "", "version": 1, "size": 0, "members": [], **health.problems(first.status)}

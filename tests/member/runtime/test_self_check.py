@@ -96,7 +96,7 @@ def test_a_broken_link_shows_on_both_ends_until_it_is_repaired(printed):
             )
             await asyncio.sleep(3)
         assert third.status.unreachable == ()
-        status, body = health.ready(starved)
+        status, body = health.ready(starved)[0], health.problems(starved.status)
         assert (status, body["work_blocked"], body["unreachable"]) == (503, True, [str(grantor.endpoint)])
         assert f"the grantor, {grantor.endpoint}," in await take(starved)
         assert [entry.level for entry in logged(network, "a member cannot be reached")] == [
