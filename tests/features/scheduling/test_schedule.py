@@ -81,6 +81,32 @@ async def test_a_tick_that_is_claimed_while_the_lease_lapses_still_runs(network,
     assert set(runs.steps) == {10}
 
 
+@pytest.mark.parametrize("is_stored", [False, True])
+@virtual
+async def test_an_owner_that_froze_in_its_claim_says_that_the_tick_may_have_run(
+    network, monkeypatch, is_stored
+):
+    runs, real = Runs(network, every=2), MemberServices.compare_and_set
+    await runs.start(3)
+
+    async def freeze(*arguments):
+        monkeypatch.setattr(MemberServices, "compare_and_set", real)
+        if is_stored:
+            await real(*arguments)
+        network.suspend(frozen)
+        await forever()
+
+    await runs.more(3)
+    frozen = runs.owner
+    monkeypatch.setattr(MemberServices, "compare_and_set", freeze)
+    await runs.more(10)
+    network.resume(frozen)
+    await runs.more(10)
+    assert runs.skipped == is_stored
+    [warning] = logged(network, "ticks were missed")
+    assert "another member may have run it" in warning.fields["reason"]
+
+
 @pytest.mark.slow
 @virtual
 async def test_members_join_and_leave_beside_fifty_schedules_and_no_tick_is_lost(network):
