@@ -85,7 +85,7 @@ class JoinAttempt:
         self._deadline = deadline
         self._contacts = Contacts(member.endpoint, settings, trusted)
         self._began, self._founds = now, founds
-        election = BootstrapElection(member.endpoint, expected if founds else 1, settings)
+        election = BootstrapElection(member.endpoint, expected if founds and member.votes else 1, settings)
         self.founding = Founding(context, self._contacts, election, is_eligible=founds and member.votes)
         self._pacing = JoinPacing(context, self._contacts, election)
         self._has_asked_all = False

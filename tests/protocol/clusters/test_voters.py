@@ -352,8 +352,8 @@ def test_a_process_joins_through_a_member_without_a_vote() -> None:
     assert voters(world) == {*map(str, at(0, 1, 2)), "late0:7400"}
 
 
-@pytest.mark.parametrize("expected", [1, 3, 8])
-def test_processes_without_a_vote_count_among_those_that_are_expected(expected: int) -> None:
+@pytest.mark.parametrize("expected", [1, 2, 3])
+def test_processes_without_a_vote_may_be_given_the_number_of_expected_voters(expected: int) -> None:
     world = World(1)
     seeds = [f"a{number}:1" for number in range(3)]
     for number in range(8):

@@ -27,15 +27,23 @@ def launch(network, started, hosts, **options):
         network.launch(program, host)
 
 
+@pytest.mark.parametrize("is_shared", [False, True])
 @pytest.mark.parametrize("expected", [2, 3])
-def test_listed_workers_do_not_stand_in_for_the_expected_voters(expected):
-    """Those voters may be working behind a partition."""
+def test_listed_workers_do_not_stand_in_for_the_expected_voters(expected, is_shared):
+    """Those voters may be working behind a partition. A shared configuration gives workers the number too."""
 
     async def main(network):
         hosts, started = sorted((network.address() for _ in range(5)), key=rapid.Endpoint.parse), set()
         network.isolate(*hosts[1:3])
         launch(network, started, hosts[:1], seeds=hosts, bootstrap_expect=expected)
-        launch(network, started, hosts[3:], seeds=hosts, votes=False)
+        launch(
+            network,
+            started,
+            hosts[3:],
+            seeds=hosts,
+            votes=False,
+            bootstrap_expect=expected if is_shared else None,
+        )
         await asyncio.sleep(20)
         assert not started
 
@@ -72,13 +80,13 @@ def test_seeds_that_the_candidate_does_not_list_take_part_in_its_election(down, 
 
     async def main(network):
         hosts, started = sorted((network.address() for _ in range(22)), key=rapid.Endpoint.parse), set()
-        old, new, expected = hosts[:18], hosts[18:], len(hosts) - down
+        old, new, expected = hosts[:18], hosts[18:], len(hosts) - down - workers
         launch(network, started, new, seeds=hosts, bootstrap_expect=expected)
         await asyncio.sleep(delay)
         launch(network, started, old[:workers], seeds=old, bootstrap_expect=expected, votes=False)
         launch(network, started, old[down + workers :], seeds=old, bootstrap_expect=expected)
         async with asyncio.timeout(20):
-            await network.until(lambda: len(started) == expected)
+            await network.until(lambda: len(started) == expected + workers)
 
     VirtualNetwork(seed=1).run(main)
 
