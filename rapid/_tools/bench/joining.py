@@ -40,9 +40,9 @@ class Joining:
         """Return the arguments of ``rapid bench run`` that ask for this set-up."""
         return [f"--seeds={self.seeds}"] * (self.seeds != 1) + ["--encrypt"] * self.encrypt
 
-    def list_rapid_options(self) -> list[str]:
-        """Return the options that the manual recommends for a member of Rapid with these seeds."""
-        expected = self.seeds // 2 + 1 if isinstance(self.seeds, int) else 3
+    def list_rapid_options(self, voters: int) -> list[str]:
+        """Return the options that the manual recommends for these seeds. With 0 ``voters``, all vote."""
+        expected = min(self.seeds, voters or self.seeds) // 2 + 1 if isinstance(self.seeds, int) else 3
         founding = "--witness" if self.seeds == WITNESS else f"--bootstrap-expect={expected}"
         return [] if self.seeds == 1 else ["--cluster-name=bench", founding]
 

@@ -238,7 +238,7 @@ class Trial:
             if self.peer.gossips:
                 options.append(f"--batch-until={self.size + 1 if role == RESTARTED else self.nodes}")
         if self.peer.takes_settings:
-            options += self._joining.list_rapid_options()
+            options += self._joining.list_rapid_options(self.peer.voters)
         if self._joining.encrypt:
             options.append(f"--secret-file={self.deployment.data / 'secret'}")
         options += self._list_setting_options(self.limit)

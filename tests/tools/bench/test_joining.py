@@ -9,6 +9,7 @@ import pytest
 
 from rapid._tools.bench import export
 from rapid._tools.bench.embedded import contract
+from rapid._tools.bench.joining import Joining
 from rapid._tools.bench.runs import load
 from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import Store
@@ -72,3 +73,8 @@ def test_a_batch_keeps_the_time_of_each_view_and_never_delays_the_full_one(monke
     lines = list(map(json.loads, capsys.readouterr().out.splitlines()))
     assert [line["size"] for line in lines] == [3, 6, 5]
     assert list(list_sizes(lines)) == views
+
+
+@pytest.mark.parametrize(("seeds", "voters", "expected"), [(3, 5, 2), (20, 5, 3), (20, 0, 11)])
+def test_a_start_expects_a_majority_of_the_seeds_that_vote(seeds, voters, expected):
+    assert f"--bootstrap-expect={expected}" in Joining(seeds).list_rapid_options(voters)
