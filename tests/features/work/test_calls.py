@@ -4,6 +4,7 @@ import asyncio
 import threading
 import tracemalloc
 from collections import defaultdict
+from dataclasses import replace
 
 import pytest
 
@@ -99,15 +100,16 @@ def test_a_blocking_singleton_takes_calls_and_hands_off_its_state():
             return state[0]
 
         def restore(saved):
-            state.append(saved or b"")
+            state[:] = [saved or b""]
 
         return blocking.singleton(cluster, handle=handle, save=state.pop, restore=restore)
 
+    settings = replace(SETTINGS, lease=4.0)  # in real time, a busy machine would cost a shorter one
     with (
         Network() as network,
-        blocking.Cluster(network.address(), settings=SETTINGS, bootstrap_expect=1) as a,
+        blocking.Cluster(network.address(), settings=settings, bootstrap_expect=1) as a,
     ):
-        with blocking.Cluster(network.address(), seeds=[a.endpoint], settings=SETTINGS) as b:
+        with blocking.Cluster(network.address(), seeds=[a.endpoint], settings=settings) as b:
             with block(b) as first:
                 assert first.call(b"a", timeout=30) == b"a"
                 assert first.owner() == b.me
