@@ -1,10 +1,14 @@
 """Owners that start or stop together leave the CPU time to the view change, and to the leases after it."""
 
+import pytest
+
 from rapid.protocol.messages import LeaseMessage, Probe
-from rapid.protocol.outputs import LeaseRenewed, Left
+from rapid.protocol.outputs import Installed, LeaseRenewed, Left
 from rapid.protocol.recovery.embargo import embargo_time
+from rapid.simulation import ANY, Link, Uniform
 from tests.protocol.epoch.test_requests import start
 from tests.protocol.lease.spikes import Service
+from tests.protocol.lease.worlds import Owners
 
 OFFER = {"rapid.work": '[["shards","",4.0]]'}
 
@@ -60,3 +64,22 @@ def test_a_few_leavers_end_at_once():
     ended, probes = scale_down(8)
     assert max(ended) < 0.3
     assert max(probes) < 1.3
+
+
+@pytest.mark.parametrize("size", [9, 30])
+def test_views_that_follow_each_other_at_once_leave_time_for_the_leases(size):
+    owners = Owners(size, size)
+    world, first = owners.world, owners.world.newest.version
+    distant = owners.keepers[:3]
+    eager = next(one for one in world.newest.voters if one not in distant)
+
+    def update_again(member, event):
+        if member == eager and isinstance(event, Installed):
+            world.after(0.0, lambda: world.update(eager, metadata={"at": str(world.now)}))
+
+    world.link(distant, ANY, Link(latency=Uniform(0.1, 0.1)), both=True)
+    world.subscribe(update_again)
+    world.update(eager, metadata={"at": "first"})
+    world.run(6.0)
+    assert world.newest.version >= first + 10
+    assert owners.interrupted() == []
