@@ -14,9 +14,11 @@ this, with times as fractions of a lease, counted from the grants of its present
 
 A member never has to tell a slow keeper from a dead one: whoever answers first serves it. It stops at the
 first ``KEEPERS`` voters, so a delay can multiply the load only by that number. Only while it hears nothing
-from any of them does it go on to ``MOST_KEEPERS``. A member that begins late, after a pause or a view change,
-asks the neighbours at once, and makes its last call a moment later. It spares itself that moment if it was
-already waiting in vain in the last view.
+from any of them does it go on to ``MOST_KEEPERS``. Without a lease it has no work to save, and drops those and
+its stand-in: if an overload is the cause, they would sustain it.
+
+A member that begins late, after a pause or a view change, asks the neighbours at once, and makes its last
+call a moment later. It spares itself that moment if it was already waiting in vain in the last view.
 """
 
 from __future__ import annotations
@@ -101,6 +103,8 @@ class Renewal:
         elif not is_excused:
             limit = KEEPERS if is_heard and not (self._was_paused and is_last_call) else MOST_KEEPERS
             self._reach = limit if is_last_call else min(self._reach + 1, limit)
+        if now >= until:
+            self._reach, self.stand_in = min(self._reach, KEEPERS), None
         wanted = self._keepers[: self._reach] if self._reach > 1 else [self._view.first_voter]
         wanted += [self.stand_in] if self.stand_in else []
         relays = []

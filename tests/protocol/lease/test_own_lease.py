@@ -190,6 +190,7 @@ def test_the_keeper_renews_before_the_members_that_it_serves(me: int, stand_in: 
     own = OwnLease(KEEPERS[me], T, Random(1))
     own.begin(VIEW, Cut.of(), 10.0)
     own.use(True, 10.0)
+    own.until = 10.0 + T / 2
     own.ask(10.0)
     request = [own.ask(10.0) for _ in range(3)][-1][0][1]
     answer(own, request, 10.0, by=stand_in)

@@ -67,6 +67,15 @@ def test_each_step_adds_a_keeper_and_the_last_call_all_that_remain():
     ]
 
 
+def test_a_member_whose_lease_has_ended_asks_only_the_first_three_keepers():
+    asker = Asker()
+    asker.list_attempts(5)
+    asker.answer(6, age=0.2)
+    attempts = asker.list_attempts(14)
+    assert 6 in attempts[0][1]
+    assert {one for at, keepers, _ in attempts if at >= asker.own.until for one in keepers} == {0, 1, 2}
+
+
 def test_all_times_grow_with_the_lease():
     def list_attempts(duration):
         asker = Asker(duration=duration)
