@@ -14,8 +14,8 @@ this, with times as fractions of a lease, counted from the grants of its present
 
 A member never has to tell a slow keeper from a dead one: whoever answers first serves it. It stops at the
 first ``KEEPERS`` voters, so a delay can multiply the load only by that number. Only while it hears nothing
-from any of them does it go on to ``MOST_KEEPERS``. Without a lease it has no work to save, and drops those and
-its stand-in: if an overload is the cause, they would sustain it.
+from any of them does it go on to ``MOST_KEEPERS``. Without a lease it has no work to save, and drops those
+and its stand-in: if an overload is the cause, they would sustain it.
 
 A member that begins late, after a pause or a view change, asks the neighbours at once, and makes its last
 call a moment later. It spares itself that moment if it was already waiting in vain in the last view.
