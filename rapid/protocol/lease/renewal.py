@@ -142,7 +142,7 @@ class Renewal:
         if sender == self._view.first_voter:
             if now < sent + STEP * self._duration:
                 self.stand_in = None
-        elif is_awaited and self.attempts and sender in self._asked:
+        elif sender in self._asked and self._answered_at < sent:  # a neighbour may have been faster
             self.stand_in = sender
         if sent >= self._asked.get(sender, inf):
             del self._asked[sender]

@@ -160,12 +160,13 @@ def test_a_stand_in_is_asked_in_the_next_view_if_it_can_still_be_a_keeper(view, 
     assert asker.ask()[0] == keepers
 
 
-def test_neither_a_neighbour_nor_a_keeper_that_answers_second_becomes_the_stand_in():
+def test_the_first_keeper_that_answers_becomes_the_stand_in_even_after_a_neighbour():
     asker = Asker()
     _, [relay] = [asker.ask() for _ in range(3)][-1]
     asker.answer(relay, age=0.1)
     asker.answer(2)
-    assert asker.ask(0.65)[0] == [0]
+    asker.answer(1)
+    assert asker.ask(0.65)[0] == [0, 2]
 
 
 @pytest.mark.parametrize("voters", [5, 12, 16, 20, 30])
