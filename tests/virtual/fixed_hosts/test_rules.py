@@ -143,7 +143,7 @@ def test_a_rule_prevents_two_owners(case, bug, monkeypatch):
 def test_a_lowest_seed_without_a_vote_does_not_hold_up_the_election():
     world = World(1)
     for host in HOSTS[:3]:
-        world.add(host, seeds=HOSTS[:3], expected=3, votes=host != HOSTS[0])
+        world.add(host, seeds=HOSTS[:3], expected=2, votes=host != HOSTS[0])
     form(world)
 
 
