@@ -86,7 +86,9 @@ def test_a_keeper_that_reaches_no_majority_is_replaced():
     assert not owners.interrupted(besides=[keeper])
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3, *(pytest.param(seed, marks=SLOW) for seed in (5, 9, 12, 13))])
+@pytest.mark.parametrize(
+    "seed", [1, 2, 3, *(pytest.param(seed, marks=SLOW) for seed in (4, 5, 9, 12, 13, 114))]
+)
 def test_an_overload_ends_with_its_cause(seed):
     story, seconds, _ = spikes.run_world(seed)
     assert seconds is not None, story
