@@ -11,13 +11,13 @@ from rapid._member.process import process_exit, sigterm
 
 from .waiting import WITHIN
 
-_WAS_CUT_SHORT = pytest.StashKey[bool]()
+_FAILURE = pytest.StashKey[pytest.ExceptionInfo]()
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item, call):
     if call.excinfo is not None:
-        item.stash[_WAS_CUT_SHORT] = True
+        item.stash[_FAILURE] = call.excinfo  # its frames keep each Cluster from warning before it is closed
     return (yield)
 
 
@@ -25,7 +25,7 @@ def pytest_runtest_makereport(item, call):
 def _members_end_with_a_failed_test(request):
     earlier = set(process_exit._members)
     yield
-    if request.node.stash.get(_WAS_CUT_SHORT, False):
+    if _FAILURE in request.node.stash:
         # those in virtual time end with their network
         left = [one for one in process_exit._members - earlier if not one.environment.is_virtual]
         assert wait_for_all([one.stop() for one in left], WITHIN), "the failed test's members do not end"
