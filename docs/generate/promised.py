@@ -37,7 +37,6 @@ def read_manual() -> str:
     return " ".join([read_guides(), *(word for found in names for word in (found.doc or "").split())])
 
 
-@cache
 def is_promised_counter(name: str) -> bool:
     """Return whether the manual names a counter, as a key of ``stats`` or as a metric."""
     family, _, reason = name.partition(":")

@@ -43,6 +43,8 @@ class Service:
     async def _add(self, address, delay):
         await asyncio.sleep(delay)
         options = {"seeds": self.voters, "votes": address in self.voters} | self._options(self._folder)
+        if "bootstrap_expect" in options:  # it counts only voters
+            options["bootstrap_expect"] = min(options["bootstrap_expect"], len(self.voters))
         member = self.members[address] = await self.network.add(address, **options)
         if self._works:
             self.network.spawn(address, self._work(member))
