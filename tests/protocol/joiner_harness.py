@@ -38,9 +38,10 @@ class JoinerHarness:
         trusted: TrustedClusters = NO_TRUSTED_CLUSTERS,
         former: RollCall | None = None,
         cluster_name: str = "",
+        votes: bool = True,
     ) -> None:
         self.time = Scheduler()
-        member = Member(at(me), id_of("0"))
+        member = Member(at(me), id_of("0"), votes=votes)
         self.seeds: dict[Endpoint, Seed] = {}
         self.refusing: set[Endpoint] = set()
         self.looked_up = seeds

@@ -473,3 +473,12 @@ def test_resolving_to_itself_alone_founds_nothing_after_answers_from_a_cluster()
     joiner.looked_up = (at(0),)
     joiner.run((CLUSTER_MEMORY - 1) * LAN.join_attempt_timeout)
     assert joiner.founded is None
+
+
+@pytest.mark.parametrize(("seeds", "advice"), [(1, "included"), (3, "included, or bootstrap_expect=2")])
+def test_a_worker_does_not_count_itself_in_the_majority_that_it_advises(seeds: int, advice: str) -> None:
+    worker = JoinerHarness(*map(at, range(1, seeds + 1)), votes=False)
+    for seed in map(at, range(1, seeds + 1)):
+        worker.seeds[seed] = saying(JoinStatus.NOT_A_MEMBER, seed)
+    worker.run(10.0)
+    assert worker.joining.founding.explain(worker.now).partition(" (a majority")[0].endswith(advice)
