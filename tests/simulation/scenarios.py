@@ -13,16 +13,11 @@ from typing import Protocol
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import GossipBatch, Message
+from rapid.protocol.outputs import QuorumLost
+from rapid.settings import Settings
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.links import Flap, Link
-from rapid.simulation.scenarios import (
-    BOOTSTRAP_TIMEOUT,
-    agree_without,
-    reporting_quorum_loss,
-    sample_running,
-    share,
-    stable_cluster,
-)
+from rapid.simulation.scenarios import BOOTSTRAP_TIMEOUT, sample_running
 from rapid.simulation.steps import STEPS
 from rapid.simulation.world import ANY, World
 
@@ -31,6 +26,43 @@ class Sized(Protocol):
     """A scenario that can be called with only a size and a seed."""
 
     def __call__(self, n: int = ..., seed: int = ...) -> World: ...
+
+
+def stable_cluster(n: int, seed: int, settings: Settings | None = None, *, rejoin: bool = True) -> World:
+    """Form a cluster of ``n`` members and run it for 3 seconds."""
+    world = World(seed, settings, rejoin=rejoin)
+    world.add_members(n)
+    world.start()
+    world.expect_agreement(BOOTSTRAP_TIMEOUT)
+    world.run(3.0)
+    return world
+
+
+def share(n: int, part: float) -> int:
+    """Return the fraction ``part`` of ``n``, rounded, and at least 1."""
+    return max(1, round(n * part))
+
+
+def agree_without(world: World, bad: Sequence[Endpoint]) -> bool:
+    """Return whether all other live members have the same view, without these members."""
+    gone = set(bad)
+    others = [process for process in world.live if process.host.endpoint not in gone]
+    view = others[0].configuration
+    if view is None or any(endpoint in view for endpoint in bad):
+        return False
+    return all(process.configuration is view for process in others)
+
+
+def reporting_quorum_loss(world: World, members: Sequence[Endpoint]) -> list[Endpoint]:
+    return [
+        member
+        for member in members
+        if any(
+            isinstance(event, QuorumLost)
+            for process in world.processes_of(member)
+            for _, event in process.events
+        )
+    ]
 
 
 def version(world: World, member: Endpoint | None = None) -> int:
@@ -97,6 +129,35 @@ def half_crash(n: int = 20, seed: int = 1) -> World:
     survivors = [process.host.endpoint for process in world.live]
     if silent := set(survivors).difference(reporting_quorum_loss(world, survivors)):
         world.violated("quorum loss", f"{len(silent)} of {len(survivors)} survivors did not report it")
+    return world
+
+
+def minority(n: int = 200, seed: int = 1, *, part: float = 0.1) -> World:
+    """Cut off a minority, and check that the majority removes it and that it reports the lost quorum.
+
+    That takes at most the time of the failure detector, twice ``reinforcement_timeout``, an exchange with a
+    random member, and ``quorum_timeout``. A member whose random sample of voters happens to lie in the
+    minority needs a second ``quorum_timeout`` instead. Returns the world at the end, or raises
+    :class:`~rapid.simulation.InvariantViolation`.
+    """
+    world = stable_cluster(n, seed, rejoin=False)
+    few = sample_running(world, share(n, part))
+    majority = [host.endpoint for host in world.hosts if host.endpoint not in few]
+    settings = world.settings
+    # a reliable subject is probed only in every other interval
+    detection_time = (settings.detector_failures + 1) * settings.probe_interval + settings.probe_timeout
+    # the rings may no longer connect a member, which then learns the reports from a random one
+    proposal_time = detection_time + 2 * settings.reinforcement_timeout + settings.probe_interval
+    world.partition([majority, few])
+    world.run(proposal_time + settings.quorum_timeout + 1.0)
+    if not agree_without(world, few):
+        world.violated("liveness", f"the majority of {len(majority)} has not removed the minority")
+    if wrong := reporting_quorum_loss(world, majority):
+        world.violated("quorum loss", f"{wrong[0]} is in the majority and reports it")
+    second_sample = max(0.0, detection_time + settings.quorum_timeout - proposal_time)
+    world.run_until(lambda: len(reporting_quorum_loss(world, few)) == len(few), second_sample)
+    if silent := set(few).difference(reporting_quorum_loss(world, few)):
+        world.violated("quorum loss", f"{len(silent)} of {len(few)} cut off members did not report it")
     return world
 
 

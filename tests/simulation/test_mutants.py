@@ -16,10 +16,9 @@ from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.messages import GossipBatch, Leaving, NewClusterForced
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.settings import Settings
-from rapid.simulation import ANY, InvariantViolation, Link, World, state_size
+from rapid.simulation import ANY, InvariantViolation, Link, World
 from rapid.simulation.random_worlds.by_seed import run_seed
 from rapid.simulation.random_worlds.random_faults import RandomFaults
-from rapid.simulation.scenarios import stable_cluster
 from tests.protocol.admission import test_bulk_join as crowds
 from tests.protocol.clusters import test_agreement as agreement
 from tests.protocol.clusters import test_regressions as regressions
@@ -28,7 +27,8 @@ from tests.protocol.epoch import test_convergecast as trees
 from tests.protocol.harness import Net, at, view
 from tests.protocol.join import test_join_attempt
 from tests.protocol.recovery import test_force_new_cluster
-from tests.simulation.scenarios import coordinator_crash, expect_no_change, rack_loss, version
+from tests.simulation.scenarios import coordinator_crash, expect_no_change, rack_loss, stable_cluster, version
+from tests.simulation.size import state_size
 from tests.support.markers import slow_for
 from tests.support.node_ids import id_of
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from rapid.simulation import ScenarioError
-from rapid.simulation.scenarios import minority
 from tests.simulation import scenarios
 from tests.support.markers import SLOW, slow_except, slow_for
 
@@ -80,7 +79,7 @@ def test_half_of_20_members_crash_and_the_rest_say_so() -> None:
 )
 @pytest.mark.parametrize("part", [pytest.param(0.1, marks=SLOW), 0.4])
 def test_a_minority_that_is_cut_off_says_so_in_time(n: int, part: float) -> None:
-    minority(n, part=part)
+    scenarios.minority(n, part=part)
 
 
 @pytest.mark.each_value

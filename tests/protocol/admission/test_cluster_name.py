@@ -25,10 +25,10 @@ from rapid.protocol.messages import (
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import JoinFailed, OtherClusterFound, Reply, Send
 from rapid.simulation import ScenarioError, World
-from rapid.simulation.size import state_size
 from tests.protocol.builders import new_node
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
+from tests.simulation.size import state_size
 from tests.support.node_ids import id_of
 
 STRANGER = id_of("s")

@@ -29,8 +29,8 @@ from rapid.protocol.messages import (
 )
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import Notify, Output, Rejected, Reply
-from rapid.simulation.size import state_size
 from tests.protocol.harness import Net, agree, at, view
+from tests.simulation.size import state_size
 from tests.support.node_ids import id_of
 
 SIZE = 30

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rapid.protocol.outputs import QuorumLost
-from rapid.simulation.scenarios import stable_cluster
-from tests.simulation.scenarios import version
+from tests.simulation.scenarios import stable_cluster, version
 
 MANY = 12
 SEEDS = range(1, 5)

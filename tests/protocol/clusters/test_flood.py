@@ -37,9 +37,9 @@ from rapid.protocol.messages import (
     Snapshot,
 )
 from rapid.protocol.node import Node
-from rapid.simulation.size import state_size
 from tests.protocol.fakes import named, up
 from tests.protocol.harness import Net, agree, at, view
+from tests.simulation.size import state_size
 from tests.support.node_ids import id_of
 
 SIZE = 6

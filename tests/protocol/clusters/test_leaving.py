@@ -10,8 +10,7 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import Left
 from rapid.settings import Settings
 from rapid.simulation import World
-from rapid.simulation.scenarios import stable_cluster
-from tests.simulation.scenarios import version
+from tests.simulation.scenarios import stable_cluster, version
 from tests.support.markers import SLOW
 
 LAN = Settings.lan()

@@ -16,9 +16,9 @@ from rapid.protocol.outputs import Evicted, Installed, QuorumLost, QuorumRestore
 from rapid.protocol.parts import Parts
 from rapid.settings import Settings
 from rapid.simulation import ANY, Link, Process, World
-from rapid.simulation.scenarios import stable_cluster
 from rapid.views.view import Change, ViewChange, ViewGap
 from tests.protocol.builders import configuration
+from tests.simulation.scenarios import stable_cluster
 from tests.support.markers import SLOW
 
 LAN = Settings.lan()

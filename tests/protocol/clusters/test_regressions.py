@@ -12,9 +12,9 @@ from rapid.protocol.messages import Decided, Message
 from rapid.protocol.outputs import Event, Evicted, Installed, Left
 from rapid.settings import Settings
 from rapid.simulation import World
-from rapid.simulation.scenarios import stable_cluster
 from tests.protocol.harness import agree
 from tests.protocol.scripted_network import ScriptedNetwork, without_votes
+from tests.simulation.scenarios import stable_cluster
 from tests.support.markers import SLOW
 
 

@@ -12,8 +12,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.protocol.epoch.alert_batch import SERIES
 from rapid.settings import Settings
 from rapid.simulation import World
-from rapid.simulation.scenarios import stable_cluster
-from tests.simulation.scenarios import version
+from tests.simulation.scenarios import stable_cluster, version
 from tests.support.markers import SLOW
 from tests.virtual.availability.membership import form
 

@@ -19,10 +19,10 @@ from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Decided, GossipBatch
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
-from rapid.simulation.scenarios import sample_running, stable_cluster
+from rapid.simulation.scenarios import sample_running
 from tests.detection.monitor_harness import queue_up
 from tests.protocol.builders import configuration, new_context
-from tests.simulation.scenarios import version
+from tests.simulation.scenarios import stable_cluster, version
 from tests.support.markers import SLOW
 
 VIEW = Configuration.of(

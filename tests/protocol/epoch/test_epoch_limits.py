@@ -11,9 +11,9 @@ from rapid.overlay import memory_size
 from rapid.overlay.cut import Cut
 from rapid.proto.values import PROPOSALS_LIMIT, RANKS_LIMIT
 from rapid.protocol.epoch import agreement
-from rapid.simulation.size import state_size
 from tests.protocol.fakes import epoch_of, named, say
 from tests.protocol.harness import Net, agree, at, view
+from tests.simulation.size import state_size
 
 
 def test_only_the_highest_ranks_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from rapid.protocol.messages import ConfigurationRequest, Probe, Snapshot
 from rapid.protocol.outputs import JoinFailed
 from rapid.simulation import ANY, Flap, Link, Uniform, World
 from rapid.simulation.random_worlds.lasting_fault import LASTING_FAULT, LastingFault
-from rapid.simulation.scenarios import stable_cluster
+from tests.simulation.scenarios import stable_cluster
 from tests.support.markers import SLOW
 
 BAD = Endpoint.parse("m2:7400")

@@ -24,10 +24,10 @@ from rapid.protocol.outputs import (
 )
 from rapid.settings import Settings
 from rapid.simulation import ANY, Link, Process, World
-from rapid.simulation.scenarios import stable_cluster
 from rapid.views.view import Change, RejoinFailed
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
+from tests.simulation.scenarios import stable_cluster
 from tests.support.markers import SLOW
 
 LAN = Settings.lan()

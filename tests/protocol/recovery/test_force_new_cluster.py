@@ -20,10 +20,10 @@ from rapid.protocol.node import Node
 from rapid.protocol.outputs import Evicted, ForceNewClusterRejected, Installed, OtherClusterFound, QuorumLost
 from rapid.protocol.recovery.succession import INTRODUCTIONS
 from rapid.simulation import ANY, Link, Process, Uniform, World
-from rapid.simulation.scenarios import stable_cluster
 from tests.protocol.fakes import named
 from tests.protocol.harness import agree, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
+from tests.simulation.scenarios import stable_cluster
 from tests.support.markers import SLOW, slow_except
 from tests.support.node_ids import id_of
 

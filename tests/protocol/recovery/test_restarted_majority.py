@@ -13,8 +13,8 @@ from rapid.protocol.outputs import Evicted, QuorumLost, QuorumRestored
 from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.random_worlds.exclusive_work import NAMES, ExclusiveWork
-from rapid.simulation.scenarios import stable_cluster
 from tests.protocol.harness import Net, agree, at
+from tests.simulation.scenarios import stable_cluster
 from tests.support.markers import SLOW
 from tests.support.node_ids import id_of
 

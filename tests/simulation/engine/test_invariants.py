@@ -13,9 +13,10 @@ from rapid.overlay.cut import Cut, CutDigest, Removal
 from rapid.overlay.member import Member
 from rapid.protocol.messages import GossipBatch
 from rapid.protocol.outputs import Installed
-from rapid.simulation import InvariantViolation, Process, World, state_size
+from rapid.simulation import InvariantViolation, Process, World
 from rapid.simulation.engine.successors import Successors
 from rapid.simulation.random_worlds.by_seed import run_seed
+from tests.simulation.size import state_size
 from tests.support.node_ids import id_of
 
 ONE, OTHER = CutDigest(b"1" * 16), CutDigest(b"2" * 16)

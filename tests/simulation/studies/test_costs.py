@@ -11,6 +11,7 @@ from rapid.protocol.messages import GossipBatch, Message, Probe, ProbeAck
 from rapid.settings import Settings
 from rapid.simulation import ScenarioError, scenarios
 from rapid.simulation.studies.costs import Cost, CostStudy
+from tests.simulation.scenarios import stable_cluster
 
 
 def one(_: Message) -> int:
@@ -27,7 +28,7 @@ def cost(nodes: int, seed: int = 1) -> Cost:
 
 @pytest.mark.slow
 def test_as_many_messages_as_the_world_sees() -> None:
-    world = scenarios.stable_cluster(30, 4)
+    world = stable_cluster(30, 4)
     world.run(scenarios.STABLE_SECONDS - 3.0)
     (crashed,) = scenarios.sample_running(world, 1)
     changes: Counter[Endpoint] = Counter()

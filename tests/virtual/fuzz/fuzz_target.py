@@ -24,9 +24,9 @@ from rapid.protocol.messages import (
 )
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import Evicted, Installed
-from rapid.simulation.size import state_size
 from tests.protocol.builders import new_node
 from tests.protocol.harness import Net, at, view
+from tests.simulation.size import state_size
 
 SIZE = 4
 JOINER, NOBODY = at(6), 9
