@@ -9,8 +9,9 @@ from contextlib import nullcontext
 from random import Random
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
+from rapid.settings import Settings
 from rapid.simulation.errors import InvariantViolation
+from rapid.simulation.links import LAN, Distribution
 from rapid.simulation.random_worlds.checks import EndNotifications, unsettled
 from rapid.simulation.random_worlds.exclusive_work import ExclusiveWork
 from rapid.simulation.random_worlds.outcome import Outcome
@@ -24,8 +25,8 @@ RECOVERY_TIMEOUT = 240.0
 class RandomWorld(ABC):
     """A simulated test scenario whose random choices are all drawn from one random seed.
 
-    A subclass creates ``world`` in :meth:`prepare` and runs it in :meth:`course`. ``faults`` counts the
-    faults by name.
+    A subclass calls :meth:`create_world` in :meth:`prepare`, and runs the world in :meth:`course`. ``faults``
+    counts the faults by name.
     """
 
     stream: str
@@ -36,14 +37,15 @@ class RandomWorld(ABC):
     """The fraction of these worlds that lower the protocol's size thresholds, voiding the manual's bounds."""
     world: World
 
-    def __init__(self, seed: int, *, make_node: Callable[..., Node] = Node, canary: bool = False) -> None:
+    def __init__(self, seed: int, *, canary: bool = False) -> None:
         self.seed = seed
         self.rng = Random(f"{seed}/{self.stream}")
         self.faults: Counter[str] = Counter()
         self.tcp = Random(f"{seed}/tcp").random() < 0.5
         """Whether lossy links lose the packets of a TCP connection, instead of messages."""
         self.is_shrunk = Random(f"{seed}/shrunk").random() < self.shrinks
-        self.prepare(make_node, canary)
+        self._canary = canary
+        self.prepare()
         EndNotifications(self.world)
         rng = Random(f"{seed}/exclusive work")
         share = rng.choice(self.shares)
@@ -52,12 +54,19 @@ class RandomWorld(ABC):
         )
 
     @abstractmethod
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         """Create the world and its members. No time passes."""
 
     @abstractmethod
     def course(self) -> None:
         """Run the world to its end, with all faults and checks."""
+
+    def create_world(
+        self, settings: Settings | None = None, *, latency: Distribution = LAN, rejoin: bool = True
+    ) -> World:
+        """Create ``world`` from this seed, and return it."""
+        self.world = World(self.seed, settings, latency=latency, rejoin=rejoin, canary=self._canary)
+        return self.world
 
     def run(self) -> Outcome:
         problem, trace = None, list[str]()
@@ -81,6 +90,19 @@ class RandomWorld(ABC):
         """Record that a fault begins."""
         self.faults[fault] += 1
         self.world.trace.add("fault", fault)
+
+    def is_alive(self, member: Endpoint) -> bool:
+        """Return whether a process runs at this address, or is paused there."""
+        return self.world.processes_of(member)[-1].alive
+
+    def await_end(self, member: Endpoint) -> None:
+        """Wait for the process at this address to end."""
+        self.world.run_until(lambda: not self.is_alive(member), RECOVERY_TIMEOUT)
+
+    def have_removed(self, members: list[Endpoint], gone: list[Endpoint]) -> bool:
+        """Return whether each of these members has a view without those in ``gone``."""
+        views = map(self.world.view_of, members)
+        return all(view is not None and not any(one in view for one in gone) for view in views)
 
     def form(self) -> None:
         """Start all members and wait until they agree."""

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import gc
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
-from rapid.protocol.node import Node
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.crowds import CROWDS, Crowds
 from rapid.simulation.random_worlds.dead_member import DEAD_MEMBER, DeadMember
@@ -104,10 +103,10 @@ def kind_of(seed: int) -> type[RandomWorld]:
     return KIND_BY_REMAINDER.get(seed % 40, RandomFaults)
 
 
-def run_seed(seed: int, *, make_node: Callable[..., Node] = Node, canary: bool = False) -> Outcome:
+def run_seed(seed: int, *, canary: bool = False) -> Outcome:
     """Run the world of one seed and return its outcome."""
     with _garbage_collected_at_end():
-        return kind_of(seed)(seed, make_node=make_node, canary=canary).run()
+        return kind_of(seed)(seed, canary=canary).run()
 
 
 @contextmanager

@@ -7,7 +7,6 @@ from random import Random
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import Joiners, Message, Snapshot
-from rapid.protocol.node import Node
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.base import RECOVERY_TIMEOUT, RandomWorld
 from rapid.simulation.world import ANY, World
@@ -26,11 +25,9 @@ class Crowds(RandomWorld):
     shrinks = 0.5
     shares = (0.0, 0.0, 0.2)
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = world = World(
-            self.seed, rng.choice((Settings.lan(), Settings.local())), make_node=make_node, canary=canary
-        )
+        world = self.create_world(rng.choice((Settings.lan(), Settings.local())))
         seeds = [f"m{number}:7400" for number in range(rng.choice((1, 1, 2, 3)))]
         votes = rng.random() < 0.5
         listing = Random(f"{self.seed}/long list")

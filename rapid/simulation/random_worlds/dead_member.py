@@ -6,11 +6,10 @@ from collections.abc import Callable
 from functools import partial
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.simulation.links import Link, Uniform
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.one_faulty import draw_addresses
-from rapid.simulation.world import ANY, World
+from rapid.simulation.world import ANY
 
 FAULTS = "killed", "silent", "deaf"
 
@@ -20,9 +19,9 @@ class DeadMember(RandomWorld):
 
     stream = "deadmember"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = world = World(self.seed, make_node=make_node, canary=canary)
+        world = self.create_world()
         size = rng.choice((3, 5, rng.randint(3, 12), rng.randint(3, 21)))
         self.members = [world.add(address) for address in draw_addresses(rng, size)]
         self._stalls = False
@@ -75,7 +74,7 @@ class DeadMember(RandomWorld):
         self.world.run(self.rng.uniform(0.0, 8.0))
 
     def _hold(self, member: Endpoint, longest: float) -> None:
-        if self._stalls and self.world.processes_of(member)[-1].alive:
+        if self._stalls and self.is_alive(member):
             self.world.pause(member, seconds := longest * self.rng.uniform(0.8, 1.0))
             self.world.after(seconds + 0.1, partial(self._hold, member, longest))
 

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Event, Installed
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.base import RandomWorld
-from rapid.simulation.world import ANY, World
+from rapid.simulation.world import ANY
 
 
 class DurableVoters(RandomWorld):
@@ -22,10 +21,10 @@ class DurableVoters(RandomWorld):
     stream = "durable voters"
     shares = (1.0,)
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.lan(), Settings.local()))
-        self.world = world = World(self.seed, settings, make_node=make_node, canary=canary)
+        world = self.create_world(settings)
         count = rng.choice((3, 3, 5))
         seeds = [f"m{number}:7400" for number in range(rng.choice((1, 3, count)))]
         name, expected = rng.choice(("", "jobs")), rng.choice((1, 1, 3))
@@ -74,11 +73,11 @@ class DurableVoters(RandomWorld):
         return None
 
     def stop(self, voter: Endpoint) -> None:
-        if self.world.processes_of(voter)[-1].alive:
+        if self.is_alive(voter):
             self.world.crash(voter, silent=self.rng.random() < 0.3)
 
     def start(self, member: Endpoint) -> None:
-        if not self.world.processes_of(member)[-1].alive:
+        if not self.is_alive(member):
             self.world.start(member)
 
     def restart(self, voter: Endpoint) -> None:
@@ -90,7 +89,7 @@ class DurableVoters(RandomWorld):
             self.start(other)
 
     def hang(self, voter: Endpoint) -> None:
-        if self.world.processes_of(voter)[-1].alive:
+        if self.is_alive(voter):
             self.world.pause(voter, self.rng.uniform(0.5, 15.0))
 
     def partition(self, voter: Endpoint) -> None:

@@ -186,8 +186,6 @@ class ExclusiveWork:
         self._drain = drain
         self._applications: dict[int, Application | None] = {}
         """The application of each process, by number; None for one without exclusive work."""
-        self.begun = 0
-        """The number of times that any process has started an item."""
         self._one_owner = OneOwner(world, self.workers)
         world.subscribe(self._on_event)
 
@@ -239,5 +237,4 @@ class ExclusiveWork:
             known.notify(event)
 
     def _on_begin(self, beginner: Application, view: Configuration, item: Item) -> None:
-        self.begun += 1
         self._one_owner.begins(beginner.process, view, item, self.workers().get(item, []))

@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import ForceNewClusterRejected
 from rapid.settings import Settings
 from rapid.simulation.engine.process import Process
 from rapid.simulation.links import BLACK_HOLE, Link, LongTail, Uniform
 from rapid.simulation.random_worlds.base import RandomWorld
-from rapid.simulation.world import ANY, World
+from rapid.simulation.world import ANY
 
 
 class Forcing(RandomWorld):
@@ -25,12 +24,10 @@ class Forcing(RandomWorld):
 
     stream = "forcing"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.lan(), Settings.local()))
-        self.world = world = World(
-            self.seed, settings, rejoin=rng.random() < 0.8, make_node=make_node, canary=canary
-        )
+        world = self.create_world(settings, rejoin=rng.random() < 0.8)
         self.merging = rng.random() < 0.3
         size = rng.choice((rng.randint(2, 5), rng.randint(4, 10), rng.randint(4, 10)))
         seeds = [f"m{number}:7400" for number in range(min(size, rng.randint(1, 3)))]

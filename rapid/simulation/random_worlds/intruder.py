@@ -8,12 +8,10 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.messages import Admitted, Cuts, Decided, Message, NewClusterForced, Snapshot
-from rapid.protocol.node import Node
 from rapid.settings import Settings
 from rapid.simulation.engine.process import Process
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.checks import Stability
-from rapid.simulation.world import World
 
 INTRUDER_ADDRESS = Endpoint("stranger", 9)
 HIGHEST = (1 << 63) - 1
@@ -29,10 +27,10 @@ class Intruder(RandomWorld):
 
     stream = "intruder"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.local()))
-        self.world = world = World(self.seed, settings, make_node=make_node, canary=canary)
+        world = self.create_world(settings)
         world.add_members(rng.randint(2, 7))
         self.joiners = world.add_members(rng.randint(1, 3))
         Stability(world)

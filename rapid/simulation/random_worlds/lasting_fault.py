@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.simulation.links import BLACK_HOLE, Flap, Link, Uniform
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.one_faulty import draw_addresses
-from rapid.simulation.world import World
 
 MOST_CHANGES = 21
 """The view changes that one member with a lasting fault may cause (docs/limits.md)."""
@@ -38,9 +36,9 @@ class LastingFault(RandomWorld):
     fault: str | None = None
     """The name of the fault; by default it is drawn."""
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = World(self.seed, make_node=make_node, canary=canary)
+        self.create_world()
         self.name = self.fault or rng.choice(list(LASTING_FAULT))
         self.sickness: Flap | None = None
         size, faulty = rng.choice(self.sizes)

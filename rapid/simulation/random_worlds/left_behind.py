@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Evicted
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.base import RECOVERY_TIMEOUT, RandomWorld
-from rapid.simulation.world import World
 
 
 class LeftBehind(RandomWorld):
@@ -22,11 +19,9 @@ class LeftBehind(RandomWorld):
 
     stream = "leftbehind"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = world = World(
-            self.seed, rng.choice((Settings.lan(), Settings.local())), make_node=make_node, canary=canary
-        )
+        world = self.create_world(rng.choice((Settings.lan(), Settings.local())))
         size = rng.randint(3, 9)
         self.merging = rng.random() < 0.3
         seeds = [f"m{number}:7400" for number in range(rng.randint(1, 3))]
@@ -42,30 +37,21 @@ class LeftBehind(RandomWorld):
         self.minority, self.majority = members[:count], members[count:]
         self.begin_fault("minority evicted")
         world.partition([self.minority, self.majority])
-        out = world.run_until(
-            lambda: all(self.minority_removed(member) for member in self.majority), RECOVERY_TIMEOUT
-        )
-        if not out:
+        if not world.run_until(lambda: self.have_removed(self.majority, self.minority), RECOVERY_TIMEOUT):
             world.violated("liveness", f"the majority has not removed the others: {world.summary()}")
         world.heal()
-        learnt = world.run_until(
-            lambda: all(self.knows(member) for member in self.minority), RECOVERY_TIMEOUT
-        )
-        if not learnt:
+        if not world.run_until(self.minority_knows, RECOVERY_TIMEOUT):
             world.violated("liveness", f"some evicted members were not notified: {world.summary()}")
         self.begin_fault(self.fault)
-        running = [one for one in self.majority if world.processes_of(one)[-1].alive]
+        running = [one for one in self.majority if self.is_alive(one)]
         world.crash(running, silent=rng.random() < 0.7)
         LEFT_BEHIND[self.fault](self)
         self.settle(one_cluster=True, quiet=20.0)
 
-    def minority_removed(self, member: Endpoint) -> bool:
-        view = self.world.view_of(member)
-        return view is not None and not any(one in view for one in self.minority)
-
-    def knows(self, member: Endpoint) -> bool:
-        process = self.world.processes_of(member)[-1]
-        return any(isinstance(event, Evicted) for _, event in process.events)
+    def minority_knows(self) -> bool:
+        """Return whether each member of the minority was notified of its eviction."""
+        processes = (self.world.processes_of(member)[-1] for member in self.minority)
+        return all(any(isinstance(event, Evicted) for _, event in one.events) for one in processes)
 
     def come_back(self) -> None:
         """Restart some of the crashed processes after a while."""

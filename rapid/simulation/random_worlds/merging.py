@@ -7,13 +7,11 @@ from dataclasses import replace
 from functools import partial
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Event, OtherClusterFound
 from rapid.settings import Settings
 from rapid.simulation.links import BLACK_HOLE, Link, LongTail
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.one_owner import HEALED_WITHIN
-from rapid.simulation.world import World
 
 
 class Merging(RandomWorld):
@@ -26,13 +24,13 @@ class Merging(RandomWorld):
 
     stream = "merging"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         k = rng.randint(4, 10)
         settings = rng.choice(
             (Settings.lan(), Settings.lan(), Settings.local(), Settings.lan(k=k, h=k - 1, l=2))
         )
-        self.world = world = World(self.seed, settings, make_node=make_node, canary=canary)
+        world = self.create_world(settings)
         self.fault = rng.choice(list(MERGING))
         sizes = [rng.randint(1, 5), rng.randint(1, 7), *[rng.randint(1, 4)] * (rng.random() < 0.2)]
         names = "abc"[: len(sizes)]
@@ -122,10 +120,7 @@ class Merging(RandomWorld):
         silent = self.rng.random() < 0.7
         running = self.clusters[1]
         some = self.rng.sample(running, self.rng.randint((len(running) + 1) // 2, len(running)))
-        self.on_found = lambda: self.world.crash([end for end in some if self.running(end)], silent=silent)
-
-    def running(self, endpoint: Endpoint) -> bool:
-        return self.world.processes_of(endpoint)[-1].alive
+        self.on_found = lambda: self.world.crash([end for end in some if self.is_alive(end)], silent=silent)
 
     def partition_when_found(self) -> None:
         """Partition the clusters again as soon as one has found another."""
@@ -157,9 +152,9 @@ class SeedLost(RandomWorld):
     stream = "seed lost"
     shares = (1.0,)
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = world = World(self.seed, Settings.lan(), make_node=make_node, canary=canary)
+        world = self.create_world(Settings.lan())
         self.link, *self.older = world.add_members(8, seeds=["m0:7400"])
         self.lost = world.add("seed:7400", seeds=[self.link])
         seeds = rng.choice(([self.lost], [self.lost, Endpoint("w0", 7400)]))

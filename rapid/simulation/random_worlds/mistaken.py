@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Event, Evicted
 from rapid.settings import Settings
 from rapid.simulation.links import Link
 from rapid.simulation.random_worlds.base import RandomWorld
-from rapid.simulation.world import ANY, World
+from rapid.simulation.world import ANY
 
 
 class Mistaken(RandomWorld):
@@ -23,10 +22,10 @@ class Mistaken(RandomWorld):
 
     stream = "mistaken"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.lan(), Settings.local()))
-        self.world = world = World(self.seed, settings, make_node=make_node, canary=canary)
+        world = self.create_world(settings)
         minority = rng.choice((rng.randint(1, 3), rng.randint(1, 6)))
         more = rng.choice((1, 1, rng.randint(1, 4)))
         members = world.add_members(2 * minority + more, merge=rng.random() < 0.2)

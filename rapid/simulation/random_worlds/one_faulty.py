@@ -7,12 +7,11 @@ from random import Random
 
 from rapid.detection.failure_detector import FailureDetector, WindowedDetector
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.settings import Settings
 from rapid.simulation.links import BLACK_HOLE, Flap, Link
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.checks import Stability
-from rapid.simulation.world import ANY, World
+from rapid.simulation.world import ANY
 
 NOT_CONNECTING = Link(connects=False)
 HOUR = 3600.0
@@ -56,12 +55,10 @@ class OneFaulty(RandomWorld):
 
     stream = "onefaulty"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         settings = draw_settings(rng)
-        self.world = world = World(
-            self.seed, settings, rejoin=rng.random() < 0.7, make_node=make_node, canary=canary
-        )
+        world = self.create_world(settings, rejoin=rng.random() < 0.7)
         size = rng.choice((rng.randint(3, 5), rng.randint(4, 8), rng.randint(4, 14), rng.randint(9, 24)))
         self.switch = switch = Switch(rng)
         first = rng.randrange(size)
@@ -202,10 +199,10 @@ class OldFaults(OneFaulty):
 
     stream = "oldfaults"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         # an hour takes a fifth of the probes that it takes with the settings for a LAN
-        self.world = world = World(self.seed, Settings.wan(), make_node=make_node, canary=canary)
+        world = self.create_world(Settings.wan())
         voters = rng.choice((8, 3))
         self.members = [
             world.add(address, votes=number < voters)

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Event, Evicted
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.checks import Stability
 from rapid.simulation.random_worlds.one_faulty import draw_addresses
-from rapid.simulation.world import World
 
 SAMPLE = 4.0
 """Seconds for which the idle load of each voter is measured."""
@@ -28,9 +26,9 @@ class Overloaded(RandomWorld):
 
     stream = "overloaded"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = world = World(self.seed, make_node=make_node, canary=canary)
+        world = self.create_world()
         voters = rng.choice((3, 3, 5))
         addresses = draw_addresses(rng, rng.choice((rng.randint(6, 16), rng.randint(16, 40))))
         members = [world.add(address, votes=number < voters) for number, address in enumerate(addresses)]

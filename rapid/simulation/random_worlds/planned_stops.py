@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from math import inf
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.checks import Stability
 from rapid.simulation.random_worlds.one_faulty import draw_addresses
-from rapid.simulation.world import World
 
 LONGEST_LEAVE = 20.0
 """Seconds that a leave may take (docs/guides/applications.md)."""
@@ -25,9 +22,9 @@ class PlannedStops(RandomWorld):
     stream = "plannedstops"
     shares = 0.0, 0.0, 0.5, 1.0
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = world = World(self.seed, make_node=make_node, canary=canary)
+        world = self.create_world()
         voters = rng.choice((3, 5, rng.randint(1, 7), rng.randint(2, 7), rng.randint(8, 26)))
         others = rng.choice((0, 0, rng.randint(1, 6))) or int(voters == 1)
         is_durable = rng.random() < 0.25

@@ -6,13 +6,12 @@ from collections.abc import Callable
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Left, OtherClusterFound
 from rapid.settings import Settings
 from rapid.simulation.engine.process import Host
 from rapid.simulation.links import Link
 from rapid.simulation.random_worlds.base import RandomWorld
-from rapid.simulation.world import ANY, World
+from rapid.simulation.world import ANY
 
 ROUNDS = 6
 """The most rounds of restarting processes, and perhaps forcing a cluster, before all must be back."""
@@ -29,11 +28,9 @@ class PowerLoss(RandomWorld):
 
     stream = "power loss"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = world = World(
-            self.seed, rng.choice((Settings.lan(), Settings.local())), make_node=make_node, canary=canary
-        )
+        world = self.create_world(rng.choice((Settings.lan(), Settings.local())))
         voters, fleet = rng.randint(1, 7), rng.choice((0, 0, rng.randint(1, 5)))
         seeds = [f"m{number}:7400" for number in range(rng.randint(1, min(3, voters)))]
         expected = rng.choice((1, 1, min(2, voters)))
@@ -150,7 +147,7 @@ class PowerLoss(RandomWorld):
         self.has_lost_state |= self.has_ended()
         pause = rng.choice((0.0, 0.0, 0.3, 3.0))
         for member in rng.sample(self.members, len(self.members)):
-            if not world.processes_of(member)[-1].alive and rng.random() < share:
+            if not self.is_alive(member) and rng.random() < share:
                 world.start(member)
                 world.run(pause)
 
@@ -163,7 +160,7 @@ class PowerLoss(RandomWorld):
         return f"nobody has reported cluster {min(unreported)}" if unreported and len(clusters) > 1 else None
 
     def running(self) -> list[Endpoint]:
-        return [member for member in self.members if self.world.processes_of(member)[-1].alive]
+        return [member for member in self.members if self.is_alive(member)]
 
 
 CHANGES: dict[str, Callable[[PowerLoss, Endpoint], None]] = {

@@ -10,7 +10,6 @@ from typing import Any
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import GossipBatch, Message
-from rapid.protocol.node import Node
 from rapid.protocol.outputs import Event, Evicted, JoinFailed
 from rapid.settings import Settings
 from rapid.simulation.engine.process import Process
@@ -18,7 +17,7 @@ from rapid.simulation.links import BLACK_HOLE, HEALTHY, LAN, Flap, Link, LongTai
 from rapid.simulation.random_worlds.base import RECOVERY_TIMEOUT, RandomWorld
 from rapid.simulation.random_worlds.checks import unsettled
 from rapid.simulation.steps import STEPS
-from rapid.simulation.world import ANY, World
+from rapid.simulation.world import ANY
 
 PATHS = (
     "fast_decisions",
@@ -65,7 +64,7 @@ class RandomFaults(RandomWorld):
     stream = "swarm"
     shrinks = 0.5
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         # with L above a third of K, losing a few observers keeps the reports of a crash below L
         k = rng.randint(4, 10)
@@ -84,14 +83,7 @@ class RandomFaults(RandomWorld):
         # members are removed again and again when replies take longer than the probe timeout
         quick = settings.probe_timeout < 0.5
         latency = LAN if quick else rng.choice((LAN, LAN, Uniform(0.0, 0.2), LongTail(0.001, 0.05)))
-        self.world = World(
-            self.seed,
-            settings,
-            latency=latency,
-            rejoin=rng.random() < 0.7,
-            make_node=make_node,
-            canary=canary,
-        )
+        self.create_world(settings, latency=latency, rejoin=rng.random() < 0.7)
         self.size = rng.choice((rng.randint(3, 8), rng.randint(3, 12), rng.randint(9, 30)))
         self.merging = False
         self.members = self.populate()
@@ -255,7 +247,7 @@ class RandomFaults(RandomWorld):
         self.world.leave(victims)
 
     def strike_down(self, sender: Endpoint) -> None:
-        if self.spare() and self.world.processes_of(sender)[-1].alive:
+        if self.spare() and self.is_alive(sender):
             self.world.crash(sender, silent=self.rng.random() < 0.5)
 
     def split(self, sender: Endpoint | None = None) -> None:
@@ -315,8 +307,8 @@ class Reduced(RandomFaults):
 
     stream = "reduced"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
-        super().prepare(make_node, canary)
+    def prepare(self) -> None:
+        super().prepare()
         self.share = self.rng.choice((0.0, 0.5))
 
     def returns(self) -> bool:

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from rapid.protocol.node import Node
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.base import RandomWorld
-from rapid.simulation.world import World
 
 
 class Recycled(RandomWorld):
@@ -19,10 +15,10 @@ class Recycled(RandomWorld):
 
     stream = "recycled"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.local()))
-        self.world = world = World(self.seed, settings, make_node=make_node, canary=canary)
+        world = self.create_world(settings)
         size = rng.randint(3, 8)
         seeds = [f"cache{number}:7400" for number in range(rng.randint(1, min(3, size - 1)))]
         first, self.name = rng.choice((("", ""), ("cache", "jobs"), ("", "jobs"), ("cache", "")))

@@ -7,10 +7,8 @@ from functools import partial
 from random import Random
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.settings import Settings
-from rapid.simulation.random_worlds.base import RECOVERY_TIMEOUT, RandomWorld
-from rapid.simulation.world import World
+from rapid.simulation.random_worlds.base import RandomWorld
 
 
 class Reseeding(RandomWorld):
@@ -24,10 +22,10 @@ class Reseeding(RandomWorld):
     stream = "reseeding"
     shares = (1.0,)
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.lan(), Settings.local()))
-        self.world = World(self.seed, settings, make_node=make_node, canary=canary)
+        self.create_world(settings)
         size = rng.randint(3, 9)
         self.seeds = [Endpoint(f"m{number}", 7400) for number in range(rng.choice((1, 1, 3)))]
         self.name = rng.choice(("", "", "jobs"))
@@ -73,7 +71,7 @@ class Reseeding(RandomWorld):
             world.heal()
             world.run(rng.choice((4.0, 15.0)))
         stop = partial(world.pause, seconds=20.0), world.leave, world.crash, partial(world.crash, silent=True)
-        if not self.has_ended(seed):
+        if self.is_alive(seed):
             rng.choice(stop)(seed)
         world.run(25.0)
         self.start(self.members)
@@ -91,10 +89,7 @@ class Reseeding(RandomWorld):
             return
         for member in members:
             world.leave(member)
-            world.run_until(partial(self.has_ended, member), RECOVERY_TIMEOUT)
-
-    def has_ended(self, member: Endpoint) -> bool:
-        return not self.world.processes_of(member)[-1].alive
+            self.await_end(member)
 
     def start(self, members: list[Endpoint]) -> None:
         running = {process.host.endpoint for process in self.world.live}

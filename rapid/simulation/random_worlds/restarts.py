@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.node import Node
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.base import RECOVERY_TIMEOUT, RandomWorld
-from rapid.simulation.world import World
 
 
 class Restarts(RandomWorld):
@@ -20,11 +18,9 @@ class Restarts(RandomWorld):
 
     stream = "restarts"
 
-    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+    def prepare(self) -> None:
         rng = self.rng
-        self.world = world = World(
-            self.seed, rng.choice((Settings.lan(), Settings.local())), make_node=make_node, canary=canary
-        )
+        world = self.create_world(rng.choice((Settings.lan(), Settings.local())))
         size = rng.randint(2, 12)
         self.seeds = [f"m{number}:7400" for number in range(rng.randint(1, min(3, size)))]
         expected = rng.choice((1, 1, 1, 2))
@@ -43,7 +39,7 @@ class Restarts(RandomWorld):
             gone = self.choose()
             pause = rng.choice((0.0, 5.0, 20.0))
             for member in gone:
-                if world.processes_of(member)[-1].alive:
+                if self.is_alive(member):
                     self.end(member, list(RESTARTS))
                 world.run(rng.uniform(0.0, pause))
             if 2 * len(gone) < len(self.members) and rng.random() < 0.7:
@@ -53,10 +49,11 @@ class Restarts(RandomWorld):
             ended = [member for member in gone if member not in self.isolated]
             self.isolated.clear()
             for member in rng.sample(ended, len(ended)):
-                self.start(member)
+                self.await_end(member)
+                world.start(member)
                 world.run(rng.choice((0.0, 0.0, 0.3, 3.0)))
             self.settle(one_cluster=True, quiet=20.0)
-            if failed := [member for member in self.members if not world.processes_of(member)[-1].alive]:
+            if failed := [member for member in self.members if not self.is_alive(member)]:
                 world.violated("return", f"{failed[0]} has not joined again: {world.summary()}")
 
     def choose(self) -> list[Endpoint]:
@@ -80,20 +77,9 @@ class Restarts(RandomWorld):
 
     def wait_for_removal(self, gone: list[Endpoint]) -> None:
         """Wait until the other members have removed the members in ``gone``."""
-        world = self.world
         others = [member for member in self.members if member not in gone]
-
-        def removed() -> bool:
-            views = [world.view_of(member) for member in others]
-            return all(view is not None and not any(member in view for member in gone) for view in views)
-
-        if not world.run_until(removed, RECOVERY_TIMEOUT):
-            world.violated("liveness", f"some members were not removed: {world.summary()}")
-
-    def start(self, member: Endpoint) -> None:
-        """Wait for the process at this address to end, and start a new one."""
-        self.world.run_until(lambda: not self.world.processes_of(member)[-1].alive, RECOVERY_TIMEOUT)
-        self.world.start(member)
+        if not self.world.run_until(lambda: self.have_removed(others, gone), RECOVERY_TIMEOUT):
+            self.world.violated("liveness", f"some members were not removed: {self.world.summary()}")
 
 
 RESTARTS: dict[str, Callable[[Restarts, Endpoint], None]] = {

@@ -131,7 +131,7 @@ class Voting(RandomFaults):
                 self.world.after(rng.uniform(0.0, 5.0), partial(self._repeat, member, request))
 
     def _repeat(self, member: Endpoint, request: UpdateRequest) -> None:
-        if self.world.processes_of(member)[-1].alive:
+        if self.is_alive(member):
             self.world.inject(member, request)
 
     def votes(self, member: Endpoint) -> bool:
