@@ -44,9 +44,7 @@ def conflicts(rows: list[Conflicts], file: Path) -> None:
                 [row.failed for row in line], [100 * row.rate for row in line], marker="o", label=f"L = {low}"
             )
         panel.set_title(f"H = {h}")
-        panel.set_xscale("log", base=2)
-        _set_ticks(panel, [row.failed for row in rows])
-        panel.set_xlabel("failed members")
+        _set_axis(panel, [row.failed for row in rows], "failed members", base=2)
     panels[0].set_ylabel("conflicting proposals, %")
     panels[-1].legend()
     _save(figure, file)
@@ -63,9 +61,7 @@ def spectrum(rows: list[Spectrum], file: Path) -> None:
     ]
     panel.errorbar(sizes, means, spans, marker="o", capsize=3, label="mean, minimum and maximum")
     panel.axhline(PAPER_BOUND, color="tab:red", linestyle="--", label=f"the paper's bound, {PAPER_BOUND}")
-    panel.set_xscale("log")
-    _set_ticks(panel, sizes)
-    panel.set_xlabel("members")
+    _set_axis(panel, sizes)
     panel.set_ylabel("lambda / 2K")
     panel.legend()
     _save(figure, file)
@@ -83,10 +79,8 @@ def costs(rows: list[Cost], file: Path) -> None:
         messages.plot(sizes, [traffic.mean_sent for traffic in traffics], marker="o", label=label)
         volume.plot(sizes, [traffic.mean_bytes / 1000 for traffic in traffics], marker="o", label=label)
     for panel, title in ((messages, "messages sent per member"), (volume, "kB sent per member")):
-        panel.set_xscale("log")
-        _set_ticks(panel, sizes)
+        _set_axis(panel, sizes)
         panel.set_ylim(bottom=0)
-        panel.set_xlabel("members")
         panel.set_title(title)
         panel.legend()
     _save(figure, file)
@@ -109,10 +103,8 @@ def growth(rows: list[Bootstrap], file: Path) -> None:
         strict=True,
     ):
         panel.plot(sizes, values, marker="o")
-        panel.set_xscale("log")
         panel.set_yscale("log")
-        _set_ticks(panel, sizes)
-        panel.set_xlabel("members")
+        _set_axis(panel, sizes)
         panel.set_title(f"{title}: N^{grown[name]:.2f}")
     _save(figure, file)
 
@@ -128,10 +120,8 @@ def load(rows: list[Load], file: Path) -> None:
         bootstrap.plot(sizes, [_nan_if_missing(row.bootstrap) for row in line], marker="o", label=label)
         crash.plot(sizes, [_nan_if_missing(row.crash) for row in line], marker="o", label=label)
     for panel, title in ((bootstrap, "bootstrap, seconds"), (crash, "crash, seconds")):
-        panel.set_xscale("log")
-        _set_ticks(panel, [row.nodes for row in rows])
+        _set_axis(panel, [row.nodes for row in rows])
         panel.set_ylim(bottom=0)
-        panel.set_xlabel("members")
         panel.set_title(title)
         panel.legend()
     _save(figure, file)
@@ -142,11 +132,13 @@ def _nan_if_missing(seconds: float | None) -> float:
     return nan if seconds is None else seconds
 
 
-def _set_ticks(panel: Axes, values: list[int]) -> None:
-    """Label the axis with the measured values only."""
+def _set_axis(panel: Axes, values: list[int], label: str = "members", base: int = 10) -> None:
+    """Make the horizontal axis logarithmic, with ticks at the measured values only."""
     shown = sorted(set(values))
+    panel.set_xscale("log", base=base)
     panel.set_xticks(shown, [str(value) for value in shown])
     panel.minorticks_off()
+    panel.set_xlabel(label)
 
 
 def _create_figure(width: float = 1, height: float = 1) -> Figure:

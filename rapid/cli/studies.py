@@ -6,9 +6,10 @@ import argparse
 import json
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, fields
+from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from rapid._base.system.processes import is_broken_pipe
 from rapid._tools.bench.progress import followed
@@ -25,9 +26,6 @@ from rapid.simulation.studies.growth import Bootstrap, GrowthStudy, exponents
 from rapid.simulation.studies.load import Load, LoadStudy
 from rapid.simulation.studies.spectrum import PAPER_BOUND, Spectrum, SpectrumStudy
 
-Part = TypeVar("Part")
-Measured = TypeVar("Measured")
-
 
 class Study(Protocol):
     """A simulation experiment, split into parts that can be measured independently, in any process."""
@@ -40,11 +38,15 @@ class Study(Protocol):
 
 
 class Command(NamedTuple):
-    """One study on the command line. ``table`` and ``plot`` show the rows that the study returns."""
+    """One study on the command line.
+
+    ``study`` is a dataclass, whose fields get the arguments of the same names. ``table`` and ``plot`` show
+    the rows that it returns.
+    """
 
     what: str
     options: Callable[[argparse.ArgumentParser], None]
-    study: Callable[[argparse.Namespace], Any]
+    study: type[Any]
     table: Callable[[Any, list[Any]], str]
     plot: Callable[[list[Any], Path], None]
 
@@ -55,8 +57,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
     for name, command in COMMANDS.items():
         study = inner.add_parser(name, help=command.what, description=_sentence(command.what))
         command.options(study)
+        _add_parameter(study, "--seed", 1, "N", "random seed")
         add = study.add_argument
-        add("--seed", type=int, default=1, metavar="N", help="random seed (default: %(default)s)")
         add(
             "--plot",
             type=Path,
@@ -74,7 +76,7 @@ def run(args: argparse.Namespace) -> int:
     try:
         if reason := check_size(max(args.nodes) if isinstance(args.nodes, tuple) else args.nodes):
             raise ScenarioError("nodes", reason)
-        study = command.study(args)
+        study = command.study(**{one.name: getattr(args, one.name) for one in fields(command.study)})
         if args.plot is not None:
             figures.check(args.plot)
         rows = study.combined(_measure(study, args.jobs, args.study))
@@ -98,6 +100,19 @@ def _measure(study: Study, processes: int, what: str) -> Iterator[Any]:
         yield from followed(workers.map(study.measure, parts), len(parts), what)
 
 
+def _add_parameter(
+    parser: argparse.ArgumentParser, flag: str, default: object, letter: str, what: str, **rest: Any
+) -> None:
+    """Declare an option that takes a number, or a list of numbers if its default is one."""
+    if isinstance(default, tuple):
+        rest |= {"type": numbers, "metavar": f"{letter},..."}
+        shown = ",".join(map(str, default))
+    else:
+        rest |= {"type": int, "metavar": letter}
+        shown = str(default)
+    parser.add_argument(flag, default=default, help=f"{what} (default: {shown})", **rest)
+
+
 def numbers(text: str) -> tuple[int, ...]:
     """Parse ``1,2,3`` as the value of an option, without duplicates."""
     parts = text.split(",")
@@ -117,61 +132,18 @@ def jobs(text: str) -> int:
 
 def _conflict_options(parser: argparse.ArgumentParser) -> None:
     default = ConflictStudy()
-    add = parser.add_argument
-    add(
-        "--nodes",
-        type=int,
-        default=default.nodes,
-        metavar="N",
-        help="members of a cluster (default: %(default)s)",
-    )
-    add("--k", type=int, default=default.k, metavar="K", help="rings (default: %(default)s)")
-    add(
-        "--h",
-        type=numbers,
-        default=default.h,
-        metavar="H,...",
-        help="high watermarks to try (default: 6,7,8,9)",
-    )
-    add(
-        "--l",
-        type=numbers,
-        default=default.l,
-        metavar="L,...",
-        help="low watermarks to try (default: 1,2,3,4)",
-    )
-    add(
-        "--failed",
-        type=numbers,
-        default=default.failed,
-        metavar="F,...",
-        help="numbers of members that fail at once (default: 2,4,8,16)",
-    )
-    add(
-        "--repetitions",
-        type=int,
-        default=default.repetitions,
-        metavar="N",
-        help="clusters to draw for each number of failed members (default: %(default)s)",
-    )
-    add(
+    add = partial(_add_parameter, parser)
+    add("--nodes", default.nodes, "N", "members of a cluster")
+    add("--k", default.k, "K", "rings")
+    add("--h", default.h, "H", "high watermarks to try")
+    add("--l", default.l, "L", "low watermarks to try")
+    add("--failed", default.failed, "F", "numbers of members that fail at once")
+    add("--repetitions", default.repetitions, "N", "clusters to draw for each number of failed members")
+    parser.add_argument(
         "--published",
         action="store_true",
         help="follow the paper's apparent method: failed members report like others, each ring is a"
         " separate report, and nothing is inferred",
-    )
-
-
-def _conflict_study(args: argparse.Namespace) -> ConflictStudy:
-    return ConflictStudy(
-        nodes=args.nodes,
-        k=args.k,
-        h=args.h,
-        l=args.l,
-        failed=args.failed,
-        repetitions=args.repetitions,
-        seed=args.seed,
-        published=args.published,
     )
 
 
@@ -199,26 +171,10 @@ def _conflict_table(study: ConflictStudy, rows: list[Conflicts]) -> str:
 
 def _spectrum_options(parser: argparse.ArgumentParser) -> None:
     default = SpectrumStudy()
-    add = parser.add_argument
-    add(
-        "--nodes",
-        type=numbers,
-        default=default.nodes,
-        metavar="N,...",
-        help="sizes (default: 50,100,200,500,1000,2000,5000,10000)",
-    )
-    add("--k", type=int, default=default.k, metavar="K", help="rings (default: %(default)s)")
-    add(
-        "--clusters",
-        type=int,
-        default=default.clusters,
-        metavar="N",
-        help="clusters of each size (default: %(default)s)",
-    )
-
-
-def _spectrum_study(args: argparse.Namespace) -> SpectrumStudy:
-    return SpectrumStudy(nodes=args.nodes, k=args.k, clusters=args.clusters, seed=args.seed)
+    add = partial(_add_parameter, parser)
+    add("--nodes", default.nodes, "N", "sizes")
+    add("--k", default.k, "K", "rings")
+    add("--clusters", default.clusters, "N", "clusters of each size")
 
 
 def _spectrum_table(study: SpectrumStudy, rows: list[Spectrum]) -> str:
@@ -236,17 +192,8 @@ def _spectrum_table(study: SpectrumStudy, rows: list[Spectrum]) -> str:
 
 
 def _cost_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--nodes",
-        type=numbers,
-        default=(10, 20, 50, 200, 1000, 5000),
-        metavar="N,...",
-        help="sizes (default: 10,20,50,200,1000,5000)",
-    )
-
-
-def _cost_study(args: argparse.Namespace) -> CostStudy:
-    return CostStudy(size=encoded_size, nodes=args.nodes, seed=args.seed)
+    _add_parameter(parser, "--nodes", (10, 20, 50, 200, 1000, 5000), "N", "sizes")
+    parser.set_defaults(size=encoded_size)
 
 
 def encoded_size(message: Message) -> int:
@@ -288,17 +235,8 @@ def _cost_table(_: CostStudy, rows: list[Cost]) -> str:
 
 
 def _growth_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--nodes",
-        type=numbers,
-        default=(100, 300, 1000, 3000, 10_000),
-        metavar="N,...",
-        help="sizes (default: 100,300,1000,3000,10000)",
-    )
-
-
-def _growth_study(args: argparse.Namespace) -> GrowthStudy:
-    return GrowthStudy(size=encoded_size, nodes=args.nodes, seed=args.seed)
+    _add_parameter(parser, "--nodes", (100, 300, 1000, 3000, 10_000), "N", "sizes")
+    parser.set_defaults(size=encoded_size)
 
 
 def _growth_table(_: GrowthStudy, rows: list[Bootstrap]) -> str:
@@ -316,47 +254,12 @@ def _growth_table(_: GrowthStudy, rows: list[Bootstrap]) -> str:
 
 def _load_options(parser: argparse.ArgumentParser) -> None:
     default = LoadStudy()
-    add = parser.add_argument
-    add("--nodes", type=numbers, default=default.nodes, metavar="N,...", help="sizes (default: 100,300,1000)")
-    add(
-        "--seed-members",
-        type=int,
-        default=default.seeds,
-        metavar="N",
-        help="members that the others join through (default: 1)",
-    )
-    add(
-        "--voters",
-        type=numbers,
-        default=default.voters,
-        metavar="N,...",
-        help="how many members vote, 0 for all (default: 0,5)",
-    )
-    add(
-        "--per-core",
-        type=int,
-        default=default.per_core,
-        metavar="N",
-        help="members that share a core (default: %(default)s)",
-    )
-    add(
-        "--crashed",
-        type=int,
-        default=default.crashed,
-        metavar="N",
-        help="members that crash at once (default: %(default)s)",
-    )
-
-
-def _load_study(args: argparse.Namespace) -> LoadStudy:
-    return LoadStudy(
-        nodes=args.nodes,
-        voters=args.voters,
-        per_core=args.per_core,
-        crashed=args.crashed,
-        seed=args.seed,
-        seeds=args.seed_members,
-    )
+    add = partial(_add_parameter, parser)
+    add("--nodes", default.nodes, "N", "sizes")
+    add("--seed-members", default.seeds, "N", "members that the others join through", dest="seeds")
+    add("--voters", default.voters, "N", "how many members vote, 0 for all")
+    add("--per-core", default.per_core, "N", "members that share a core")
+    add("--crashed", default.crashed, "N", "members that crash at once")
 
 
 def _load_table(study: LoadStudy, rows: list[Load]) -> str:
@@ -404,35 +307,35 @@ COMMANDS = {
     "conflicts": Command(
         "how often members' cut detectors propose different cuts (the paper's figure 11)",
         _conflict_options,
-        _conflict_study,
+        ConflictStudy,
         _conflict_table,
         figures.conflicts,
     ),
     "spectrum": Command(
         "how well the observer graph expands at each size: lambda/2K",
         _spectrum_options,
-        _spectrum_study,
+        SpectrumStudy,
         _spectrum_table,
         figures.spectrum,
     ),
     "costs": Command(
         "messages and bytes per member of a view change at each size",
         _cost_options,
-        _cost_study,
+        CostStudy,
         _cost_table,
         figures.costs,
     ),
     "growth": Command(
         "how the time and the traffic of a bootstrap grow with the number of processes",
         _growth_options,
-        _growth_study,
+        GrowthStudy,
         _growth_table,
         figures.growth,
     ),
     "load": Command(
         "how long a bootstrap and a crash take with realistic CPU costs, by size and number of voters",
         _load_options,
-        _load_study,
+        LoadStudy,
         _load_table,
         figures.load,
     ),
