@@ -48,8 +48,7 @@ def node_options(
     cluster_name: str,
 ) -> dict[str, Any]:
     """Return the options for a host's nodes. Raises :class:`ScenarioError` when they are inconsistent."""
-    if expected < 1:
-        raise ScenarioError("expected", f"must be at least 1, got {expected} processes")
+    require_at_least("expected", expected, 1, "processes")
     options: dict[str, Any] = {"rejoin": rejoin, "merge": merge, "bootstrap_expect": expected}
     try:
         options["cluster_name"] = checked_cluster_name(cluster_name)
@@ -65,6 +64,12 @@ def node_options(
         except ValueError as problem:
             raise ScenarioError("cluster_id", str(problem)) from None
     return options
+
+
+def require_at_least(field: str, value: int, least: int, unit: str = "") -> None:
+    """Raise :class:`ScenarioError` for ``field`` when ``value``, a number of ``unit``, is below ``least``."""
+    if value < least:
+        raise ScenarioError(field, f"must be at least {least}, got {value} {unit}".rstrip())
 
 
 def require_duration(field: str, seconds: float) -> None:

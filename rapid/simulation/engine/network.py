@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from random import Random
 
 from rapid.simulation.engine.process import Host, Process
@@ -18,17 +19,15 @@ STALL_LIMIT = 10.0
 Delivery = Callable[[], object]
 
 
+@dataclass(eq=False, slots=True)
 class _Stall:
     """A TCP connection whose oldest packet is not acknowledged."""
 
-    __slots__ = ("packet", "since", "timeout", "waiting")
-
-    def __init__(self, packet: list[Delivery], now: float) -> None:
-        self.packet = packet
-        """The messages in that packet; none once it has arrived."""
-        self.waiting: list[Delivery] = []
-        self.since = now
-        self.timeout = RETRANSMISSION_TIMEOUT
+    packet: list[Delivery]
+    """The messages in that packet; none once it has arrived."""
+    since: float
+    waiting: list[Delivery] = field(default_factory=list)
+    timeout: float = RETRANSMISSION_TIMEOUT
 
 
 class Network:
@@ -187,8 +186,5 @@ class Network:
 
     def _in_order(self, sender: Process, target: Host, at: float) -> float:
         """Return the arrival time of a message, delayed so that it does not overtake the previous one."""
-        last = sender.arrivals.get(target, 0.0)
-        if at < last:
-            at = last
-        sender.arrivals[target] = at
+        at = sender.arrivals[target] = max(at, sender.arrivals.get(target, 0.0))
         return at

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import inf
 from typing import Any
 
@@ -36,66 +36,36 @@ class InstalledView:
     """The number of versions that the process skipped before this view."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Host:
     """One address with its current process, if any, and the state of its machine and links."""
 
-    __slots__ = (
-        "delay",
-        "disk",
-        "down",
-        "egress",
-        "endpoint",
-        "groups",
-        "health_check",
-        "index",
-        "ingress",
-        "process",
-        "links",
-        "processes",
-        "metadata",
-        "options",
-        "rate",
-        "seeds",
-        "service",
-        "settings",
-    )
-
-    def __init__(
-        self,
-        index: int,
-        endpoint: Endpoint,
-        seeds: tuple[Endpoint, ...],
-        metadata: Mapping[str, str] | None,
-        settings: Settings,
-        options: dict[str, Any],
-        health_check: SimulatedHealthCheck | None = None,
-    ) -> None:
-        self.index: int = index
-        self.endpoint: Endpoint = endpoint
-        self.seeds: tuple[Endpoint, ...] = seeds
-        self.metadata: Mapping[str, str] | None = metadata
-        self.settings: Settings = settings
-        self.options: dict[str, Any] = options
-        """Further arguments for the nodes that run here, by name."""
-        self.health_check: SimulatedHealthCheck | None = health_check
-        """The application's health check, when it has one."""
-        self.disk: DurableState | None = None
-        """The state that the last process stored. The next process resumes from it."""
-        self.service: int = 0
-        """The number of the service that runs here. Processes of two services never form one cluster."""
-        self.process: Process | None = None
-        self.processes: list[Process] = []
-        self.down: bool = False
-        """Whether the machine is off: then it does not even refuse connections."""
-        self.delay: float = 0.0
-        """Seconds that a process takes to handle one message."""
-        self.rate: float = 1.0
-        """How fast the clocks of its processes run, as a multiple of virtual time."""
-        self.links: dict[Host, Link] = {}
-        self.ingress: Link | None = None
-        self.egress: Link | None = None
-        self.groups: int = 0
-        """A bitmap of the groups of a partition that this host is in. With 0 it reaches everyone."""
+    index: int
+    endpoint: Endpoint
+    seeds: tuple[Endpoint, ...]
+    metadata: Mapping[str, str] | None
+    settings: Settings
+    options: dict[str, Any]
+    """Further arguments for the nodes that run here, by name."""
+    health_check: SimulatedHealthCheck | None = None
+    """The application's health check, when it has one."""
+    disk: DurableState | None = None
+    """The state that the last process stored. The next process resumes from it."""
+    service: int = 0
+    """The number of the service that runs here. Processes of two services never form one cluster."""
+    process: Process | None = None
+    processes: list[Process] = field(default_factory=list)
+    down: bool = False
+    """Whether the machine is off: then it does not even refuse connections."""
+    delay: float = 0.0
+    """Seconds that a process takes to handle one message."""
+    rate: float = 1.0
+    """How fast the clocks of its processes run, as a multiple of virtual time."""
+    links: dict[Host, Link] = field(default_factory=dict)
+    ingress: Link | None = None
+    egress: Link | None = None
+    groups: int = 0
+    """A bitmap of the groups of a partition that this host is in. With 0 it reaches everyone."""
 
     @property
     def last_number(self) -> int:
@@ -108,36 +78,6 @@ class Host:
 
 class Process:
     """One process, from its start to its end."""
-
-    __slots__ = (
-        "_local",
-        "_rate",
-        "_since",
-        "alive",
-        "arrivals",
-        "busy_until",
-        "done",
-        "ended_by",
-        "evicted",
-        "events",
-        "has_discovery",
-        "inbox",
-        "joining_id",
-        "node",
-        "node_id",
-        "number",
-        "ordinal",
-        "paused",
-        "host",
-        "queue",
-        "refusals",
-        "seeds",
-        "views",
-        "wake_at",
-        "quorum_lost",
-        "service",
-        "unsent",
-    )
 
     def __init__(self, host: Host, number: int, node: Node, now: float, clock: float) -> None:
         self.host: Host = host

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, fields
-from math import isfinite
+from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
 from rapid._base.values import public_value
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import Installed, Notify, Output, Reply, Send
 from rapid.settings import stretch
+from rapid.simulation.arguments import require_duration
 from rapid.simulation.engine.population import Population
 from rapid.simulation.engine.process import Process
 from rapid.simulation.engine.scheduler import Scheduler
@@ -67,13 +67,11 @@ class Processors:
     real seed under load thus serves its first joiners long before it knows of the others."""
 
     def __post_init__(self) -> None:
-        for field in fields(self):
-            value = getattr(self, field.name)
-            if field.name in ("cores", "members", "connections"):
-                if (value is None and field.name == "cores") or (value is not None and value < 1):
-                    raise ScenarioError(field.name, f"must be at least 1, got {value}")
-            elif not (isfinite(value) and value >= 0):
-                raise ScenarioError(field.name, f"must be at least 0, got {value} s")
+        for name, value in asdict(self).items():
+            if name not in ("cores", "members", "connections"):
+                require_duration(name, value)
+            elif (value is None and name == "cores") or (value is not None and value < 1):
+                raise ScenarioError(name, f"must be at least 1, got {value}")
 
     @classmethod
     def measured(cls, *, cores: int = 1, members: int | None = None) -> Processors:
@@ -99,47 +97,33 @@ Step = tuple[float, Callable[..., None], tuple[Any, ...]]
 """One unit of work: its CPU seconds, and the handler and arguments to call afterwards."""
 
 
+@dataclass(eq=False, slots=True)
 class _Machine:
     """The cores of one machine, and the processes that wait for one."""
 
-    __slots__ = ("idle", "waiting")
-
-    def __init__(self, cores: int) -> None:
-        self.idle = cores
-        self.waiting: deque[_Load] = deque()
+    idle: int
+    waiting: deque[_Load] = field(default_factory=deque)
 
 
+@dataclass(eq=False, slots=True)
 class _Load:
     """The work and the connections of one process."""
 
-    __slots__ = (
-        "backlog",
-        "busy",
-        "connections",
-        "inputs",
-        "machine",
-        "new",
-        "outputs",
-        "process",
-        "unaccepted",
-    )
-
-    def __init__(self, process: Process, machine: _Machine) -> None:
-        self.process = process
-        self.machine = machine
-        self.busy = False
-        """Whether the process holds a core or is waiting for one."""
-        self.inputs: deque[Step] = deque()
-        self.backlog: dict[Process, list[Step]] = {}
-        """The messages of each new connection that waits for an earlier one to be accepted."""
-        self.outputs: deque[Step] = deque()
-        """Pending outputs of inputs already handled. They run before the next input."""
-        self.connections: dict[Endpoint, float] = {}
-        """The time of the last message to each connected peer."""
-        self.new: set[Endpoint] = set()
-        """The peers that have not yet accepted this process's connection."""
-        self.unaccepted = 0
-        """The number of new connections from peers that wait among this process's inputs."""
+    process: Process
+    machine: _Machine
+    busy: bool = False
+    """Whether the process holds a core or is waiting for one."""
+    inputs: deque[Step] = field(default_factory=deque)
+    backlog: dict[Process, list[Step]] = field(default_factory=dict)
+    """The messages of each new connection that waits for an earlier one to be accepted."""
+    outputs: deque[Step] = field(default_factory=deque)
+    """Pending outputs of inputs already handled. They run before the next input."""
+    connections: dict[Endpoint, float] = field(default_factory=dict)
+    """The time of the last message to each connected peer."""
+    new: set[Endpoint] = field(default_factory=set)
+    """The peers that have not yet accepted this process's connection."""
+    unaccepted: int = 0
+    """The number of new connections from peers that wait among this process's inputs."""
 
 
 class Machines:
@@ -291,12 +275,9 @@ class Machines:
         return True
 
     def _load(self, process: Process) -> _Load:
-        load = self._loads.get(process)
-        if load is None:
+        if process not in self._loads:
             members = self.processors.members
             number = 0 if members is None else process.host.index // members
-            machine = self._machines.get(number)
-            if machine is None:
-                machine = self._machines[number] = _Machine(self.processors.cores)
-            load = self._loads[process] = _Load(process, machine)
-        return load
+            machine = self._machines.setdefault(number, _Machine(self.processors.cores))
+            self._loads[process] = _Load(process, machine)
+        return self._loads[process]

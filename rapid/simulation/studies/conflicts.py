@@ -27,6 +27,7 @@ from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint
+from rapid.simulation.arguments import require_at_least
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.studies.sample import sampled
 
@@ -89,8 +90,7 @@ class ConflictStudy:
     """
 
     def __post_init__(self) -> None:
-        if self.nodes < 2:
-            raise ScenarioError("nodes", f"must be at least 2, got {self.nodes} members")
+        require_at_least("nodes", self.nodes, 2, "members")
         if not 1 <= self.k <= 32:
             raise ScenarioError("k", f"must be between 1 and 32, got {self.k} rings")
         for name in ("h", "l", "failed"):
@@ -107,8 +107,7 @@ class ConflictStudy:
         for failed in self.failed:
             if not 1 <= failed < self.nodes:
                 raise ScenarioError("failed", f"{failed} of {self.nodes} members")
-        if self.repetitions < 1:
-            raise ScenarioError("repetitions", f"must be at least 1, got {self.repetitions}")
+        require_at_least("repetitions", self.repetitions, 1)
 
     @property
     def settings(self) -> list[tuple[int, int]]:

@@ -9,6 +9,7 @@ from statistics import linear_regression
 
 from rapid.protocol.messages import Message
 from rapid.simulation import scenarios
+from rapid.simulation.arguments import require_at_least
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.studies.costs import Meter
 from rapid.simulation.world import World
@@ -44,8 +45,7 @@ class GrowthStudy:
         if len(set(self.nodes)) < 2:
             raise ScenarioError("nodes", "expected at least two sizes to compare")
         for nodes in self.nodes:
-            if nodes < 2:
-                raise ScenarioError("nodes", f"must be at least 2, got {nodes} members")
+            require_at_least("nodes", nodes, 2, "members")
 
     def parts(self) -> list[int]:
         """Return the sizes, the most expensive first, so that parallel processes finish together."""

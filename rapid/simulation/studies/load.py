@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from rapid.simulation import scenarios
+from rapid.simulation.arguments import require_at_least
 from rapid.simulation.engine.processors import Processors
 from rapid.simulation.errors import InvariantViolation, ScenarioError
 from rapid.simulation.world import World
@@ -53,12 +54,9 @@ class LoadStudy:
     """The number of members through which the others join."""
 
     def __post_init__(self) -> None:
-        if self.per_core < 1:
-            raise ScenarioError("per_core", f"must be at least 1, got {self.per_core} members")
-        if self.crashed < 1:
-            raise ScenarioError("crashed", f"must be at least 1, got {self.crashed} members")
-        if self.seeds < 1:
-            raise ScenarioError("seeds", f"must be at least 1, got {self.seeds} members")
+        require_at_least("per_core", self.per_core, 1, "members")
+        require_at_least("crashed", self.crashed, 1, "members")
+        require_at_least("seeds", self.seeds, 1, "members")
         for nodes in self.nodes:
             least = max(2 * self.crashed, self.seeds, *self.voters) + 1
             if nodes < least:

@@ -9,6 +9,7 @@ from statistics import fmean
 from typing import NamedTuple
 
 from rapid.overlay.expander import expansion
+from rapid.simulation.arguments import require_at_least
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.studies.sample import sampled
 
@@ -52,12 +53,10 @@ class SpectrumStudy:
         if not self.nodes:
             raise ScenarioError("nodes", "expected at least one size")
         for nodes in self.nodes:
-            if nodes < 2:
-                raise ScenarioError("nodes", f"must be at least 2, got {nodes} members")
+            require_at_least("nodes", nodes, 2, "members")
         if not 1 <= self.k <= 32:
             raise ScenarioError("k", f"must be between 1 and 32, got {self.k} rings")
-        if self.clusters < 1:
-            raise ScenarioError("clusters", f"must be at least 1, got {self.clusters}")
+        require_at_least("clusters", self.clusters, 1)
 
     def parts(self) -> list[Part]:
         """Return the clusters to measure, the most expensive first, to balance parallel processes."""
