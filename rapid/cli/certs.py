@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import argparse
-import sys
 from pathlib import Path
+
+from rapid.cli import fail
 
 DAYS_LIMIT = 825
 
@@ -41,24 +42,19 @@ def run(args: argparse.Namespace) -> int:
     try:
         from rapid.cli.certificate_authority import CertificateAuthority, CertificateError, alternative_names
     except ImportError as error:
-        return _fail(f"the package 'cryptography' cannot be loaded ({error}); reinstall it", status=1)
+        return fail("certs", f"the package 'cryptography' cannot be loaded ({error}); reinstall it", 1)
     if not 1 <= args.days <= DAYS_LIMIT:
-        return _fail(f"--days {args.days}: expected 1 to {DAYS_LIMIT}", status=2)
+        return fail("certs", f"--days {args.days}: expected 1 to {DAYS_LIMIT}", 2)
     try:
         names = alternative_names(args.host)
     except CertificateError as problem:
-        return _fail(problem, status=2)
+        return fail("certs", problem, 2)
     try:
         authority = CertificateAuthority.found_in(args.directory)
         made = authority.certify(args.host[0], names, args.days)
     except (CertificateError, OSError) as problem:
-        return _fail(problem, status=1)
+        return fail("certs", problem, 1)
     print(f"ca           {made.ca}")
     print(f"certificate  {made.certificate}, for {', '.join(args.host)}, until {made.until:%Y-%m-%d}")
     print(f"key          {made.key}")
     return 0
-
-
-def _fail(problem: object, *, status: int) -> int:
-    print(f"rapid certs: {problem}", file=sys.stderr)
-    return status

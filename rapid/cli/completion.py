@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import argparse
-import sys
+
+from rapid.cli import fail
 
 SHELLS = ("bash", "zsh", "tcsh")
 
@@ -26,10 +27,8 @@ def run(args: argparse.Namespace) -> int:
     except ModuleNotFoundError as missing:
         if missing.name != "shtab":
             raise
-        print(
-            "rapid completion: the package 'shtab' is not installed; pip install 'rapid-membership[cli]'",
-            file=sys.stderr,
+        return fail(
+            "completion", "the package 'shtab' is not installed; pip install 'rapid-membership[cli]'", 1
         )
-        return 1
     print(shtab.complete(args.parser, shell=args.shell))
     return 0

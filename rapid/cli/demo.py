@@ -20,6 +20,7 @@ from rapid._tools.agent.signals import call_at, ending_signals
 from rapid._tools.bench import capacity, peers
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.machine import read_machine
+from rapid.cli import fail
 from rapid.cli.agreement import summary
 from rapid.cli.display import Display, display_for
 from rapid.errors import RapidError
@@ -74,8 +75,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog, and is 128 + n after signal n."""
     if problem := _check_numbers(args.nodes, args.kill, args.voters) or _check_room(args.nodes):
-        print(f"rapid demo: {problem}", file=sys.stderr)
-        return 2
+        return fail("demo", problem, 2)
     outcome = asyncio.run(_until_signal(args))
     if isinstance(outcome, int):
         return outcome

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import argparse
-import json
 import sys
 
-from rapid.cli import members, remote
+from rapid.cli import fail, members, remote
 
 COMMAND = "force-new-cluster"
 WARNING = (
@@ -28,13 +27,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
     if not args.yes and not _confirmed():
-        return remote.fail(COMMAND, "aborted: pass --yes to confirm", 2)
-
-    def force(agent: remote.AgentClient) -> None:
-        view = agent.post("/force-new-cluster")
-        print(json.dumps(view) if args.json else members.as_text(view))
-
-    return remote.talk(COMMAND, args, force)
+        return fail(COMMAND, "aborted: pass --yes to confirm", 2)
+    return remote.talk(COMMAND, args, lambda agent: agent.post("/force-new-cluster"), members.as_text)
 
 
 def _confirmed() -> bool:

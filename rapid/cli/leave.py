@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import json
 
 from rapid._tools.agent.printable import printable
 from rapid.cli import remote
@@ -20,13 +19,10 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
+    return remote.talk("leave", args, lambda agent: agent.post("/leave"), as_text)
 
-    def leave(agent: remote.AgentClient) -> None:
-        answer = agent.post("/leave")
-        then = (
-            "its process still runs: restart it to rejoin" if answer.get("process_runs") else "its agent ends"
-        )
-        left = f"{answer['endpoint']} has left the cluster, and {then}"
-        print(json.dumps(answer) if args.json else printable(left))
 
-    return remote.talk("leave", args, leave)
+def as_text(answer: remote.Answer) -> str:
+    """Say who has left, and what becomes of its process."""
+    then = "its process still runs: restart it to rejoin" if answer.get("process_runs") else "its agent ends"
+    return printable(f"{answer['endpoint']} has left the cluster, and {then}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import json
 
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.table import table
@@ -26,12 +25,12 @@ def configure(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
 
-    def ask(agent: remote.AgentClient) -> None:
+    def ask(agent: remote.AgentClient) -> remote.Answer:
         answer = agent.get("/locks")
         answer["locks"] = [row for row in answer["locks"] if row["name"].startswith(args.prefix)]
-        print(json.dumps(answer) if args.json else as_text(answer))
+        return answer
 
-    return remote.talk("locks", args, ask)
+    return remote.talk("locks", args, ask, as_text)
 
 
 def as_text(answer: remote.Answer) -> str:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import argparse
 import json
 import sys
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
 
 from rapid._member.parsing import decode, normalize_address, parse_address_lines
 from rapid._tools.agent.printable import printable
+from rapid.cli import fail
 from rapid.errors import EndpointError, RapidError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.expander import Expansion, drawing, expansion
@@ -51,8 +53,7 @@ def run(args: argparse.Namespace) -> int:
         Settings(k=args.k, h=args.k, l=low)
         endpoints = read_endpoints(sys.stdin.buffer.read())
     except RapidError as problem:
-        print(f"rapid overlay: {printable(problem)}", file=sys.stderr)
-        return 2
+        return fail("overlay", problem, 2)
     configuration = Configuration.of(
         ClusterId(bytes(ClusterId.SIZE)),
         1,
@@ -64,8 +65,7 @@ def run(args: argparse.Namespace) -> int:
         if args.svg is not None:
             args.svg.write_text(drawing(configuration), encoding="utf-8")
     except (RapidError, OSError) as problem:
-        print(f"rapid overlay: {printable(problem)}", file=sys.stderr)
-        return 1
+        return fail("overlay", problem, 1)
     print(as_json(configuration, endpoints, analysis) if args.json else as_text(configuration, analysis))
     return 0
 
@@ -116,8 +116,6 @@ def as_text(configuration: Configuration, analysis: Expansion | None) -> str:
 
 def _tally(neighbours: tuple[Endpoint, ...]) -> str:
     """Format observers or subjects, each once, with a count such as ``x2`` if on several rings."""
-    rings: dict[Endpoint, int] = {}
-    for neighbour in neighbours:
-        rings[neighbour] = rings.get(neighbour, 0) + 1
+    rings = Counter(neighbours)
     shown = [f"{endpoint} x{count}" if count > 1 else str(endpoint) for endpoint, count in rings.items()]
     return ", ".join(shown) or "none"

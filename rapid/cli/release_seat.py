@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import argparse
-import json
 
 from rapid._member.parsing import parse_address
 from rapid._tools.agent.printable import printable
-from rapid.cli import remote
+from rapid.cli import fail, remote
 from rapid.errors import EndpointError
 
 
@@ -26,12 +25,8 @@ def run(args: argparse.Namespace) -> int:
     try:
         parse_address(args.endpoint)
     except EndpointError as problem:
-        return remote.fail("release-seat", problem, 2)
-
-    def release(agent: remote.AgentClient) -> None:
-        answer = agent.post("/release-seat", {"endpoint": args.endpoint})
-        print(
-            json.dumps(answer) if args.json else printable(f"{args.endpoint} no longer counts for the quorum")
-        )
-
-    return remote.talk("release-seat", args, release)
+        return fail("release-seat", problem, 2)
+    request, done = {"endpoint": args.endpoint}, printable(f"{args.endpoint} no longer counts for the quorum")
+    return remote.talk(
+        "release-seat", args, lambda agent: agent.post("/release-seat", request), lambda _: done
+    )

@@ -7,7 +7,6 @@ import http.client
 import json
 import os
 import re
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.client import HTTPException, HTTPResponse, IncompleteRead
@@ -16,7 +15,7 @@ from urllib.parse import quote
 
 from rapid._member.parsing import trim
 from rapid._tools.agent.address import ADMIN, admin_url
-from rapid._tools.agent.printable import printable
+from rapid.cli import fail
 from rapid.errors import WITHOUT_SSL, EndpointError, RapidError
 from rapid.overlay.member import Endpoint
 
@@ -182,8 +181,16 @@ def configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--json", action="store_true", help="print JSON instead of text")
 
 
-def talk(command: str, args: argparse.Namespace, about: Callable[[AgentClient], None]) -> int:
-    """Call ``about`` with a client of the agent that the arguments name, and return the exit status."""
+def talk(
+    command: str,
+    args: argparse.Namespace,
+    ask: Callable[[AgentClient], Answer],
+    as_text: Callable[[Answer], str],
+) -> int:
+    """Call ``ask`` with a client of the agent that the arguments name, and print the answer as JSON or text.
+
+    Return the exit status.
+    """
     try:
         agent = AgentClient(*admin_url(args.admin or trim(os.environ.get(VARIABLE, "")) or ADMIN))
     except EndpointError as problem:
@@ -192,19 +199,14 @@ def talk(command: str, args: argparse.Namespace, about: Callable[[AgentClient], 
         return fail(command, f"{TOKEN}: expected printable ASCII characters, without a line break", 2)
     try:
         agent.check_prefix()
-        about(agent)
+        answer = ask(agent)
     except Refused as problem:
         return fail(command, problem, 1)
     except Unreachable as problem:
         return fail(command, problem, 3)
+    print(json.dumps(answer) if args.json else as_text(answer))
     return 0
 
 
 def _token() -> str:
     return trim(os.environ.get(TOKEN, ""))
-
-
-def fail(command: str, problem: object, status: int) -> int:
-    """Print an error and return the exit status."""
-    print(f"rapid {command}: {printable(problem)}", file=sys.stderr)
-    return status

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import argparse
-import json
 
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.table import table
-from rapid.cli import remote
+from rapid.cli import fail, remote
 
 DONE = {
     "reset": "{name} is reset, and continues with its next tick",
@@ -30,25 +29,26 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog, and is also 1 for an unknown name."""
-    if args.action in DONE and args.name is None:
-        return remote.fail("schedules", f"{args.action} needs the name of a schedule", 2)
+    if args.action in DONE:
+        if args.name is None:
+            return fail("schedules", f"{args.action} needs the name of a schedule", 2)
+        path, done = f"/schedules/{args.action}", printable(DONE[args.action].format(name=args.name))
+        return remote.talk(
+            "schedules", args, lambda agent: agent.post(path, {"name": args.name}), lambda _: done
+        )
 
-    def ask(agent: remote.AgentClient) -> None:
-        if args.action in DONE:
-            answer = agent.post(f"/schedules/{args.action}", {"name": args.name})
-            print(json.dumps(answer) if args.json else printable(DONE[args.action].format(name=args.name)))
-            return
+    def ask(agent: remote.AgentClient) -> remote.Answer:
         rows = [row for row in agent.get("/schedules")["schedules"] if args.name in (None, row["name"])]
         if args.name is not None and not rows:
             raise remote.Refused(f"the cluster has no schedule {args.name!r}")
-        print(json.dumps({"schedules": rows}) if args.json else as_text(rows))
+        return {"schedules": rows}
 
-    return remote.talk("schedules", args, ask)
+    return remote.talk("schedules", args, ask, as_text)
 
 
-def as_text(rows: list[remote.Answer]) -> str:
+def as_text(answer: remote.Answer) -> str:
     """Format the schedules as a table."""
-    if not rows:
+    if not (rows := answer["schedules"]):
         return "the cluster has no schedules"
     cells = [
         [

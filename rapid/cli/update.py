@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import argparse
-import json
 
 from rapid._tools.agent.metadata import without_marks
 from rapid._tools.agent.printable import pair, printable
-from rapid.cli import remote
+from rapid.cli import fail, remote
 from rapid.cli.pairs import metadata_of
 from rapid.errors import MetadataError
 
@@ -45,16 +44,13 @@ def run(args: argparse.Namespace) -> int:
             **metadata_of(args.metadata),
         }
     except MetadataError as problem:
-        return remote.fail("update", problem, 2)
+        return fail("update", problem, 2)
     if not metadata and args.vote is None:
-        return remote.fail("update", "nothing to change: give --metadata, --remove, --vote or --no-vote", 2)
-    wanted = {"metadata": metadata} if metadata else {}
-
-    def update(agent: remote.AgentClient) -> None:
-        view = agent.post("/update", wanted if args.vote is None else {**wanted, "votes": args.vote})
-        print(json.dumps(view) if args.json else as_text(view))
-
-    return remote.talk("update", args, update)
+        return fail("update", "nothing to change: give --metadata, --remove, --vote or --no-vote", 2)
+    wanted = ({"metadata": metadata} if metadata else {}) | (
+        {} if args.vote is None else {"votes": args.vote}
+    )
+    return remote.talk("update", args, lambda agent: agent.post("/update", wanted), as_text)
 
 
 def as_text(view: remote.Answer) -> str:

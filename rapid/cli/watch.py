@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+from typing import NoReturn
 
 from rapid._tools.agent.reports import as_text, is_news
 from rapid.cli import remote
@@ -26,10 +27,10 @@ def configure(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog, and is also 3 when the agent ends."""
 
-    def follow(agent: remote.AgentClient) -> None:
+    def follow(agent: remote.AgentClient) -> NoReturn:
         for report in agent.events():
             if (args.alerts or report["event"] != "alerts") and (args.json or is_news(report)):
                 print(json.dumps(report) if args.json else as_text(report), flush=True)
         raise remote.Unreachable(f"the agent at {agent.at} has ended")
 
-    return remote.talk("watch", args, follow)
+    return remote.talk("watch", args, follow, as_text)
