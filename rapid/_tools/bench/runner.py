@@ -13,9 +13,8 @@ from typing import Any, NamedTuple
 
 from rapid._tools.agent.fleet import Overdue
 from rapid._tools.agent.reports import Report
-from rapid._tools.bench import simulated
 from rapid._tools.bench.deployment import HostError
-from rapid._tools.bench.embedded.settings import describe_member, slow_settings
+from rapid._tools.bench.embedded.settings import describe_member
 from rapid._tools.bench.experiments import EXPERIMENTS, NOISE, list_phases
 from rapid._tools.bench.group_trial import GroupTrial
 from rapid._tools.bench.origin import BEFORE, LIMIT, Origin
@@ -23,13 +22,13 @@ from rapid._tools.bench.peers import named
 from rapid._tools.bench.prediction import Prediction
 from rapid._tools.bench.progress import Progress
 from rapid._tools.bench.runs import OWN_SYSTEMS, Run, load, read_defaults
+from rapid._tools.bench.simulated import IdealSimulation, Simulation
 from rapid._tools.bench.store import FAILED, INTERRUPTED, MISSING, OK, SPOILED, Plan, Reported, Store
 from rapid._tools.bench.sweep import name_deviation
 from rapid._tools.bench.testbed import LocalTestbed, Testbed
 from rapid._tools.bench.trial import Trial
 from rapid._tools.bench.virtual import MODELS, SIMULATED
 from rapid.errors import RapidError
-from rapid.settings import Settings
 
 MODELLED = "modelled"
 """The outcome under which all predictions are counted, since a predicted failure is not a failed run."""
@@ -140,10 +139,10 @@ def _execute(
 ) -> tuple[str, str | None]:
     if plan.system == SIMULATED:
         progress.step("simulating", 0, 1)
-        return _simulate(plan, testbed.origin, store, store.begin(session, plan))
+        return _simulate(IdealSimulation(plan), testbed.origin, store, store.begin(session, plan))
     if plan.system in MODELS.values():
         model = Prediction(plan, testbed.origin.cores, limit, progress)
-        return _predict(model, testbed.origin, store, store.begin(session, plan))
+        return _simulate(model, testbed.origin, store, store.begin(session, plan))
     problem = testbed.missing.get(plan.system)
     if problem is None and EXPERIMENTS[plan.experiment].networks and testbed.fault_obstacle is not None:
         problem = f"no network to break: {testbed.fault_obstacle}"
@@ -218,11 +217,7 @@ def _find_mismatch(plan: Plan, descriptions: Sequence[Report]) -> str | None:
     return None
 
 
-def _describe_simulation(settings: Settings, origin: Origin) -> Reported:
-    return Reported(json.dumps(describe_member(settings)["settings"]), origin.sources)
-
-
-def _predict(model: Prediction, origin: Origin, store: Store, run: int) -> tuple[str, str | None]:
+def _simulate(model: Simulation, origin: Origin, store: Store, run: int) -> tuple[str, str | None]:
     outcome, problem = INTERRUPTED, None
     try:
         model.run()
@@ -231,23 +226,10 @@ def _predict(model: Prediction, origin: Origin, store: Store, run: int) -> tuple
         outcome, problem = FAILED, str(broken)
     except TimeoutError as slow:
         outcome, problem = MISSING, str(slow)
+    except BaseException as error:
+        problem = repr(error)
+        raise
     finally:
-        reported = _describe_simulation(model.world.settings, origin)
+        reported = Reported(json.dumps(describe_member(model.world.settings)["settings"]), origin.sources)
         store.end(run, outcome, problem, model.processes(), model.moments, reported=reported)
     return outcome, problem
-
-
-def _simulate(plan: Plan, origin: Origin, store: Store, run: int) -> tuple[str, str | None]:
-    settings = slow_settings(1.0, 0.0, dict(plan.changes))
-    try:
-        processes, moments = simulated.EXPERIMENTS[plan.experiment](
-            plan.nodes, plan.seed, dict(plan.options), settings
-        )
-    except RapidError as broken:
-        store.end(run, FAILED, str(broken))
-        return FAILED, str(broken)
-    except BaseException as error:
-        store.end(run, INTERRUPTED, repr(error))
-        raise
-    store.end(run, OK, None, processes, moments, reported=_describe_simulation(settings, origin))
-    return OK, None

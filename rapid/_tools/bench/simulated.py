@@ -1,84 +1,102 @@
-"""The same experiments in the simulator, for sizes that need more processes than a machine can run.
-
-Computation takes no virtual time, so the results show only the protocol's own delays.
-"""
+"""The same experiments in the simulator, for sizes that need more processes than a machine can run."""
 
 from __future__ import annotations
 
-from rapid._tools.bench.experiments import Options, count_victims
+from abc import ABC, abstractmethod
+
+from rapid._tools.bench.embedded.settings import slow_settings
+from rapid._tools.bench.experiments import SEQUENCES, count_victims
 from rapid._tools.bench.fault_delay import draw_delays
 from rapid._tools.bench.meter import Moment
-from rapid._tools.bench.store import Process
+from rapid._tools.bench.store import Plan, Process
 from rapid._tools.bench.trial import FOUNDER, JOINER
 from rapid.errors import RapidError
-from rapid.settings import Settings
+from rapid.overlay.member import Endpoint
 from rapid.simulation import World
 from rapid.simulation.scenarios import BOOTSTRAP_TIMEOUT, sample_running
 
-Measured = tuple[list[Process], list[Moment]]
-
+EXPERIMENTS = ("bootstrap", "crash", "freeze")
 _CRASH = 60.0
 """Virtual seconds within which the survivors must agree, with a probe each second."""
 
 
-def bootstrap(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
-    """Simulate the bootstrap benchmark, in which all members join simultaneously."""
-    world, moments = _formed(nodes, seed, options, settings)
-    world.run(options["settle"])
-    moments.append(_moment("settled", world))
-    return _processes(world, {}), moments
+class Simulation(ABC):
+    """One simulated run, with the moments and views that a real one records."""
+
+    def __init__(self, plan: Plan, world: World) -> None:
+        self.world = world
+        self.moments: list[Moment] = []
+        self._plan = plan
+        self._options = dict(plan.options)
+        self._killed: dict[Endpoint, float] = {}
+
+    def run(self) -> None:
+        """Simulate the experiment. Raises RapidError if the members do not agree in time."""
+        world, experiment, options = self.world, self._plan.experiment, self._options
+        world.start(world.hosts[0].endpoint)
+        self._agree("released")
+        world.start(over=options.get("spread", 0.0))
+        self._agree("formed")
+        world.run(options["settle"])
+        if experiment in SEQUENCES:
+            self._record("settled")
+        if experiment != "bootstrap":
+            world.run(next(draw_delays(self._plan.seed, world.settings.probe_interval)))
+            victims = self._choose_victims(count_victims(self._plan.nodes, options))
+            self._killed = dict.fromkeys(victims, world.now)
+            self._record("killed")
+            # the machine of a crashed member refuses connections, and that of a frozen one does not
+            world.crash(victims, silent=experiment == "freeze")
+            self._agree("agreed")
+            world.run(options["settle"])
+        self._record("settled")
+
+    def processes(self) -> list[Process]:
+        """Return every member with its views so far."""
+        return [
+            Process(
+                str(host.endpoint),
+                JOINER if host.index else FOUNDER,
+                0.0,
+                self._killed.get(host.endpoint),
+                host.index,
+                tuple((seen.at, seen.configuration.size) for each in host.processes for seen in each.views),
+            )
+            for host in self.world.hosts
+        ]
+
+    @abstractmethod
+    def _choose_victims(self, count: int) -> list[Endpoint]: ...
+
+    @abstractmethod
+    def _agree(self, moment: str) -> None:
+        """Run the world until its members agree, and record this moment."""
+
+    def _record(self, name: str) -> None:
+        self.moments.append(Moment(name, self.world.now))
 
 
-def crash(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
-    """Simulate the crash benchmark: members die, and their machines refuse connections."""
-    return _lose(nodes, seed, options, settings, silent=False)
+class IdealSimulation(Simulation):
+    """A run of ``--simulated``. Computing takes no virtual time, so it shows only the protocol's delays."""
 
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan, World(plan.seed, slow_settings(1.0, 0.0, dict(plan.changes))))
+        self.world.add_members(plan.nodes)
 
-def freeze(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
-    """Simulate the freeze benchmark: members fall silent, and no connection is refused."""
-    return _lose(nodes, seed, options, settings, silent=True)
+    def run(self) -> None:
+        super().run()
+        for host in self.world.hosts:
+            if len(host.processes) != 1:
+                raise RapidError(f"{host} has had {len(host.processes)} processes in the simulation, not one")
 
+    def _choose_victims(self, count: int) -> list[Endpoint]:
+        return sample_running(self.world, count)
 
-def _lose(nodes: int, seed: int, options: Options, settings: Settings | None, *, silent: bool) -> Measured:
-    world, moments = _formed(nodes, seed, options, settings)
-    world.run(options["settle"] + next(draw_delays(seed, world.settings.probe_interval)))
-    victims = sample_running(world, count_victims(nodes, options))
-    killed = world.now
-    moments.append(_moment("killed", world))
-    world.crash(victims, silent=silent)
-    world.expect_agreement(_CRASH * max(1.0, world.settings.probe_interval))
-    moments.append(_moment("agreed", world))
-    world.run(options["settle"])
-    moments.append(_moment("settled", world))
-    return _processes(world, {str(victim): killed for victim in victims}), moments
-
-
-EXPERIMENTS = {"bootstrap": bootstrap, "crash": crash, "freeze": freeze}
-
-
-def _formed(nodes: int, seed: int, options: Options, settings: Settings | None) -> tuple[World, list[Moment]]:
-    world = World(seed, settings)
-    world.add_members(nodes)
-    world.start(world.hosts[0].endpoint)
-    world.expect_agreement(BOOTSTRAP_TIMEOUT)
-    moments = [_moment("released", world)]
-    world.start(over=(spread := options.get("spread", 0.0)))
-    world.expect_agreement(BOOTSTRAP_TIMEOUT + spread)
-    moments.append(_moment("formed", world))
-    return world, moments
-
-
-def _moment(name: str, world: World) -> Moment:
-    return Moment(name, world.now)
-
-
-def _processes(world: World, killed: dict[str, float]) -> list[Process]:
-    found = []
-    for host in world.hosts:
-        if len(host.processes) != 1:
-            raise RapidError(f"{host} has had {len(host.processes)} processes in the simulation, not one")
-        views = tuple((seen.at, seen.configuration.size) for seen in host.processes[0].views)
-        name = str(host.endpoint)
-        role = FOUNDER if host.index == 0 else JOINER
-        found.append(Process(name, role, 0.0, killed.get(name), host.index, views))
-    return found
+    def _agree(self, moment: str) -> None:
+        limits = {
+            "released": BOOTSTRAP_TIMEOUT,
+            "formed": BOOTSTRAP_TIMEOUT + self._options.get("spread", 0.0),
+            "agreed": _CRASH * max(1.0, self.world.settings.probe_interval),
+        }
+        self.world.expect_agreement(limits[moment])
+        self._record(moment)

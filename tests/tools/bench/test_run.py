@@ -15,6 +15,7 @@ from rapid._tools.bench.experiments import EXPERIMENTS, GROUPS
 from rapid._tools.bench.results import VALUES
 from rapid._tools.bench.runs import load
 from rapid._tools.bench.simulated import EXPERIMENTS as SIMULATED
+from rapid._tools.bench.simulated import IdealSimulation
 from rapid._tools.bench.store import FAILED, INTERRUPTED, OK, RUNNING, Plan, Process, Store
 from rapid.cli import main
 from tests.support.markers import slow_except
@@ -156,12 +157,14 @@ def test_a_killed_benchmark_leaves_no_process_and_a_file_that_can_be_read(tmp_pa
 
 @pytest.mark.parametrize("name", slow_except(SIMULATED, "crash"))
 def test_simulated_runs_have_the_same_figures_as_real_ones(name: str, tmp_path: Path) -> None:
-    options = {"settle": 1.0, "fraction": 0.1}
+    plan = Plan(name, "rapid-simulated", "1", 30, 1, (("settle", 1.0), ("fraction", 0.1)))
 
     def once() -> tuple[list[Process], list[str]]:
-        processes, moments = SIMULATED[name](30, 1, options)
+        simulation = IdealSimulation(plan)
+        simulation.run()
+        processes, moments = simulation.processes(), simulation.moments
         with Store(tmp_path / "db") as store:
-            run = store.begin(store.session(ORIGIN), Plan(name, "rapid-simulated", "1", 30, 1))
+            run = store.begin(store.session(ORIGIN), plan)
             store.end(run, OK, None, processes, moments)
         return processes, [moment.name for moment in moments]
 
