@@ -19,16 +19,21 @@ from pathlib import Path
 from benchmarks.applications.figures import Trace, plot_datastore, summarize_datastore
 from benchmarks.applications.store import data_address
 from benchmarks.output import Result, record
-from rapid import Settings
+from rapid import Endpoint, Settings
 from rapid._member.parsing import duration
 from rapid._tools.agent.fleet import AgentProcess, Fleet
 from rapid._tools.bench.network import Network, between, obstacle
-from rapid._tools.bench.rings import rings
+from rapid._tools.bench.rings import build_configuration
 
 PORT = 7400
 LIMIT = 60.0
 """Seconds in which the servers must have started and agree on a leader."""
 SYSTEMS = ("rapid", "heartbeats")
+
+
+def rings(observer: str, subject: str, everyone: Sequence[str]) -> int:
+    """Return the number of rings on which the observer observes the subject, in a cluster of ``everyone``."""
+    return build_configuration(everyone).observers(Endpoint.parse(subject)).count(Endpoint.parse(observer))
 
 
 def partner(leader: str, everyone: Sequence[str], seed: int) -> str:

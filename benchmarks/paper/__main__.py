@@ -11,6 +11,7 @@ import shutil
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -21,7 +22,8 @@ from benchmarks.paper.plan import OURS, PARTS, PEERS, SMALL, Batch, Scale, Setup
 from benchmarks.paper.results import STEP, Results, drop_timed_out, is_done, read_runs
 from rapid._base.system.unix import signal
 from rapid._tools.bench.checkout import ROOT
-from rapid._tools.bench.hosts.testbed import measure_capacity
+from rapid._tools.bench.hosts.connections import Capacity, Connections
+from rapid._tools.bench.hosts.inventory import read_inventory
 from rapid._tools.bench.origin import Origin, origin
 from rapid._tools.bench.peers import named
 from rapid._tools.bench.progress import Progress
@@ -97,10 +99,17 @@ def _parse_count(text: str) -> int:
     return int(text)
 
 
+def _measure_capacity(inventory: Path) -> Capacity:
+    """Return the size of an inventory, and install nothing. Raises RapidError if a host is unusable."""
+    with closing(Connections(read_inventory(inventory))) as connections:
+        connections.connect()
+        return connections.capacity
+
+
 def _run(options: argparse.Namespace, out: Path) -> int:
     here = origin("own")
     inventory = options.inventory and options.inventory.absolute()
-    machines = measure_capacity(inventory) if inventory else here
+    machines = _measure_capacity(inventory) if inventory else here
     scale = Scale.fit(machines.cores, machines.memory)
     setup = Setup(out, SMALL if options.small else scale, options.peers, inventory, here.cores)
     setup = replace(setup, pytorch=options.pytorch, faults_in_turn=options.faults_in_turn)

@@ -8,10 +8,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.paper import comparison, page
+from benchmarks.paper.layouts import plot_layouts
 from benchmarks.paper.results import STEP, Results, label, read_runs
 from benchmarks.paper.tables import MixedOrigins, Table
 from rapid._tools.bench import report
-from rapid._tools.bench.answer_plots import plot_layouts, plot_removal
+from rapid._tools.bench.answer_plots import plot_removal
 from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import OK
 from rapid._tools.bench.tables import format_markdown

@@ -38,11 +38,10 @@ if TYPE_CHECKING:
 
 _TIME = "bootstrap_seconds"
 _FAILURES = {"crash": "killed", "freeze": "frozen"}
-_WIDTH, _HEIGHT, _LINE = 7.0, 4.0, 0.26
+WIDTH, HEIGHT, LINE = 7.0, 4.0, 0.26
 """The inches of a figure without its legend, and those of a line of the legend."""
-_PANEL_WIDTH = 5.0
 _ARROW: dict[str, Any] = {"marker": r"$\uparrow$", "markersize": 16, "linestyle": "none"}
-_FONT = 13
+FONT = 13
 _LETTERS = 62
 """How many letters of that size fit on a line."""
 
@@ -56,7 +55,7 @@ def plot_answer(section: Section) -> Iterator[Plot]:
         yield plot
     if section.conditions.experiment not in START:
         return
-    if timed := _list_timed(section):
+    if timed := list_timed(section):
         yield _plot_times(section, timed)
     begin = BEGIN[section.conditions.experiment]
     if begun := [c for c in section.cells if any(run.is_real and run.at(begin) for run in c.counted)]:
@@ -65,41 +64,16 @@ def plot_answer(section: Section) -> Iterator[Plot]:
 
 
 def _plot_times(section: Section, cells: list[Cell]) -> Plot:
-    figure = create_figure(_WIDTH, _HEIGHT)
+    figure = create_figure(WIDTH, HEIGHT)
     panel = figure.subplots()
-    legend = _draw_times(panel, section, cells, lambda cell: mark_label(cell.label, cells))
-    is_wide = _scale_time_axis(panel, cells)
+    legend = draw_times(panel, section, cells, lambda cell: mark_label(cell.label, cells))
+    is_wide = scale_time_axis(panel, cells)
     _finish(figure, panel, _name_section(section), legend, "members", "seconds until all see all")
     caption = (
         "Bootstrap time by size; lower is better. Points are medians of the successful runs, with a line from"
         f" minimum to maximum; {count_medians([cell for cell in section.cells if cell.counted])}."
     ) + cite(section.conditions.experiment, "time")
     return Plot(render_svg(figure), caption + " Both axes are logarithmic." * is_wide, "time")
-
-
-def plot_layouts(found: Sequence[Section], name: Callable[[str], str] = str) -> str | None:
-    """Return an SVG with the bootstrap times of each section, side by side on one time axis.
-
-    ``name`` gives the legend's name for a system. Return None if no section has a time.
-    """
-    timed = [(section, cells) for section in found if (cells := _list_timed(section))]
-    if not timed:
-        return None
-    figure = create_figure(max(_WIDTH, _PANEL_WIDTH * len(timed)), _HEIGHT + 2 * _LINE)
-    panels = figure.subplots(1, len(timed), sharey=True, squeeze=False)[0]
-    legend = dict[str, Any]()
-    for panel, (section, cells) in zip(panels, timed, strict=True):
-        legend |= _draw_times(panel, section, cells, lambda cell: name(cell.runs[0].system))
-        count = cells[0].runs[0].layout.members_per_process
-        title = "one process for each member" if count == 1 else f"{count} members in each process"
-        panel.set_title(title, fontsize=_FONT)
-        _label_axes(panel, "members", "seconds to form a cluster" * (panel is panels[0]))
-    columns = 2 * len(timed)
-    figure.legend(
-        legend.values(), legend, loc="outside lower center", ncols=columns, fontsize=_FONT, frameon=False
-    )
-    _scale_time_axis(panels[0], [cell for _, cells in timed for cell in cells])
-    return render_svg(figure)
 
 
 def plot_removal(cells: Sequence[Cell], name: Callable[[Cell], str] = attrgetter("label")) -> Plot | None:
@@ -114,7 +88,7 @@ def plot_removal(cells: Sequence[Cell], name: Callable[[Cell], str] = attrgetter
     runs = {name(cell): _choose_median(cell.used) for cell in cells if cell.nodes == nodes}
     length = max(measure_length(run, "killed") for run in runs.values())
     start, end = -0.05 * length, 1.08 * length
-    figure, legend = create_figure(_WIDTH, _HEIGHT), dict[str, Any]()
+    figure, legend = create_figure(WIDTH, HEIGHT), dict[str, Any]()
     panel, alpha = figure.subplots(), max(0.15, nodes**-0.5)
     for number, (label, run) in enumerate(runs.items()):
         # the first series lies on top, so that no other hides it
@@ -139,11 +113,11 @@ def _choose_median(runs: Sequence[Run]) -> Run:
     return sorted(runs, key=lambda run: crash(run)["crash_seconds"])[len(runs) // 2]
 
 
-def _list_timed(section: Section) -> list[Cell]:
+def list_timed(section: Section) -> list[Cell]:
     return [cell for cell in section.cells if cell.column(_TIME) or cell.waits]
 
 
-def _draw_times(
+def draw_times(
     panel: Axes, section: Section, cells: list[Cell], name: Callable[[Cell], str]
 ) -> dict[str, Any]:
     """Draw each series' times against the cluster size, and return the entries of the legend."""
@@ -175,7 +149,7 @@ def _find_limit(cell: Cell) -> float:
     return min(*cell.waits, cell.runs[0].origin.step_limit or inf)
 
 
-def _scale_time_axis(panel: Axes, cells: list[Cell]) -> bool:
+def scale_time_axis(panel: Axes, cells: list[Cell]) -> bool:
     """Fit the vertical axis to these series, and return whether it became logarithmic."""
     shown = [seconds for cell in cells for seconds in cell.column(_TIME) or [_find_limit(cell)]]
     if is_wide := max(shown) > WIDE * min(shown) > 0:
@@ -189,7 +163,7 @@ def _scale_time_axis(panel: Axes, cells: list[Cell]) -> bool:
 
 
 def _plot_sizes(section: Section, cells: list[Cell], begin: str) -> Plot:
-    figure = create_figure(_WIDTH, _HEIGHT)
+    figure = create_figure(WIDTH, HEIGHT)
     panel, legend, nodes = figure.subplots(), dict[str, Any](), cells[0].nodes
     runs = [next(run for run in (*cell.used, *cell.counted) if run.at(begin)) for cell in cells]
     end = 1.05 * max(measure_length(run, begin) for run in runs)
@@ -218,16 +192,16 @@ def _name_section(section: Section) -> str:
 
 
 def _finish(figure: Figure, panel: Axes, title: str, legend: Mapping[str, Any], x: str, y: str) -> None:
-    figure.suptitle(fill(title, _LETTERS), fontsize=_FONT, parse_math=False)
-    _label_axes(panel, x, y)
+    figure.suptitle(fill(title, _LETTERS), fontsize=FONT, parse_math=False)
+    label_axes(panel, x, y)
     labels = [fill(label, _LETTERS - 6) for label in legend]
-    figure.set_size_inches(_WIDTH, _HEIGHT + _LINE * sum(len(label.splitlines()) for label in labels))
-    figure.legend(legend.values(), labels, loc="outside lower center", fontsize=_FONT, frameon=False)
+    figure.set_size_inches(WIDTH, HEIGHT + LINE * sum(len(label.splitlines()) for label in labels))
+    figure.legend(legend.values(), labels, loc="outside lower center", fontsize=FONT, frameon=False)
 
 
-def _label_axes(panel: Axes, x: str, y: str) -> None:
-    panel.set_xlabel(x, fontsize=_FONT)
-    panel.set_ylabel(y, fontsize=_FONT)
-    panel.tick_params(labelsize=_FONT)
+def label_axes(panel: Axes, x: str, y: str) -> None:
+    panel.set_xlabel(x, fontsize=FONT)
+    panel.set_ylabel(y, fontsize=FONT)
+    panel.tick_params(labelsize=FONT)
     panel.grid(axis="y", color="0.9")
     panel.spines[["top", "right"]].set_visible(False)

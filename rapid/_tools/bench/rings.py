@@ -9,18 +9,13 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId
 
 
-def rings(observer: str, subject: str, everyone: Sequence[str]) -> int:
-    """Return the number of rings on which the observer observes the subject, in a cluster of ``everyone``."""
-    return _configuration(everyone).observers(Endpoint.parse(subject)).count(Endpoint.parse(observer))
-
-
 def most_rings(observer: str, everyone: Sequence[str], k: int | None = None) -> int:
     """Return the largest number of rings on which the observer observes any one member."""
-    subjects = _configuration(everyone, k).subjects(Endpoint.parse(observer))
+    subjects = build_configuration(everyone, k).subjects(Endpoint.parse(observer))
     return max(map(subjects.count, subjects))
 
 
-def _configuration(everyone: Sequence[str], k: int | None = None) -> Configuration:
-    # rings are a function of the endpoints alone
+def build_configuration(everyone: Sequence[str], k: int | None = None) -> Configuration:
+    """Return a configuration of these addresses. Its rings are a function of the endpoints alone."""
     members = [Member(Endpoint.parse(at), NodeId(n.to_bytes(16, "big"))) for n, at in enumerate(everyone)]
     return Configuration.of(ClusterId(bytes(16)), 1, members, k or Settings.lan().k)

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from benchmarks.paper import layouts
 from rapid._tools.bench import answer_plots, report
 from rapid._tools.bench.answer import list_sentences
 from rapid._tools.bench.comparison import tabulate_ratios
@@ -117,8 +118,8 @@ def test_a_system_that_sometimes_finishes_is_compared_by_those_runs(store, sessi
 def test_a_timeout_is_drawn_at_its_limit_although_it_was_noticed_later(store, monkeypatch):
     fail(store, store.session(replace(ORIGIN, step_limit=60.0)), "kinship", after=95.0)
     figures = []
-    monkeypatch.setattr(answer_plots, "render_svg", figures.append)
-    answer_plots.plot_layouts(read(store))
+    monkeypatch.setattr(layouts, "render_svg", figures.append)
+    layouts.plot_layouts(read(store))
     assert [y for line in figures[0].axes[0].lines for y in line.get_ydata()] == [60.0]
 
 
@@ -140,7 +141,8 @@ def test_no_legend_or_label_leaves_its_picture(store, session, monkeypatch):
     fail(store, session, "memberlist")
     figures = []
     monkeypatch.setattr(answer_plots, "render_svg", figures.append)
-    answer_plots.plot_layouts(read(store))
+    monkeypatch.setattr(layouts, "render_svg", figures.append)
+    layouts.plot_layouts(read(store))
     assert [plot for section in read(store) for plot in answer_plots.plot_answer(section)]
     for figure in figures:
         figure.draw_without_rendering()

@@ -15,9 +15,8 @@ from rapid._tools.bench.hosts.remote.worker import LEASE
 
 
 class Capacity(NamedTuple):
-    """The number of hosts, and the cores and bytes of memory of their machines."""
+    """The cores and bytes of memory of the hosts' machines."""
 
-    hosts: int
     cores: int
     memory: int
 
@@ -40,7 +39,7 @@ class Connections:
     def capacity(self) -> Capacity:
         machines = {host.facts["boot"]: host.facts for host in self.hosts}.values()
         cores, memory = sum(facts["cores"] for facts in machines), sum(facts["memory"] for facts in machines)
-        return Capacity(len(self.hosts), cores, memory)
+        return Capacity(cores, memory)
 
     def connect(self) -> list[RemoteHost]:
         """Start a worker on each host that has none, and return these hosts.

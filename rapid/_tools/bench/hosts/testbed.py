@@ -14,7 +14,7 @@ from pathlib import Path
 
 from rapid._tools.bench.deployment import HostError
 from rapid._tools.bench.hosts.bundle import PLACEHOLDER, Bundle, pack
-from rapid._tools.bench.hosts.connections import Capacity, Connections
+from rapid._tools.bench.hosts.connections import Connections
 from rapid._tools.bench.hosts.deployment import RemoteDeployment, RemoteHost
 from rapid._tools.bench.hosts.inventory import read_inventory
 from rapid._tools.bench.hosts.link import gather
@@ -171,13 +171,6 @@ def open_hosts(
             yield testbed
         finally:
             testbed.fetch_logs(logs)
-
-
-def measure_capacity(inventory: Path) -> Capacity:
-    """Return the size of an inventory, and install nothing. Raises RapidError if a host is unusable."""
-    with closing(Connections(read_inventory(inventory))) as connections:
-        connections.connect()
-        return connections.capacity
 
 
 def _describe_hosts(origin: Origin, connections: Connections) -> Origin:

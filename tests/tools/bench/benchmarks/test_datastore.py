@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from benchmarks.applications import datastore
-from benchmarks.applications.datastore import partner
+from benchmarks.applications.datastore import partner, rings
 from benchmarks.applications.figures import plot_datastore, summarize_datastore
 from benchmarks.applications.heartbeats import INTERVAL, TIMEOUT, Heartbeats, Message
 from benchmarks.output import DB
 from rapid._tools.bench.checkout import ROOT
 from rapid._tools.bench.network import obstacle
-from rapid._tools.bench.rings import most_rings, rings
+from rapid._tools.bench.rings import most_rings
 from tests.support.processes import run_command
 from tests.tools.bench.fakes import environment, read_measurements
 
