@@ -22,8 +22,8 @@ from rapid.detection.monitor import CheckSubject, Faulty, Monitor, ProbeSubject,
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.settings import Settings
-from rapid.simulation.engine.scheduler import Scheduler
 from tests.support.node_ids import id_of
+from tests.support.stepping import SteppingScheduler
 
 RTT = 0.001
 LAN = Settings.lan()
@@ -62,7 +62,7 @@ class Bench:
         seed: int = 1,
         tick_origin: float | None = None,
     ) -> None:
-        self.time = Scheduler()
+        self.time = SteppingScheduler()
         self.settings = settings
         self.stats = Counter[str]()
         self.delays = Delays(settings)

@@ -11,8 +11,8 @@ from rapid.protocol.messages import Message
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import Discover, Event, HealthCheckRequest, Installed, Notify, Save, Send
 from rapid.settings import Settings
-from rapid.simulation.engine.scheduler import Scheduler
 from tests.protocol.builders import new_node
+from tests.support.stepping import SteppingScheduler
 
 
 class Net:
@@ -24,7 +24,7 @@ class Net:
     def __init__(self, seed: int = 1, settings: Settings | None = None, *, checks: bool = False) -> None:
         self.rng = Random(seed)
         self.settings = settings or Settings.lan()
-        self.time = Scheduler()
+        self.time = SteppingScheduler()
         self.nodes: dict[Endpoint, Node] = {}
         self.events: dict[Endpoint, list[Event]] = {}
         self.blocked: set[tuple[Endpoint, Endpoint]] = set()

@@ -13,9 +13,9 @@ from rapid.protocol.messages import JoinReply, JoinRequest, JoinStatus, Message
 from rapid.protocol.outputs import Discover, Send
 from rapid.protocol.recovery.roll_call import RollCall
 from rapid.settings import Settings
-from rapid.simulation.engine.scheduler import Scheduler
 from tests.protocol.builders import new_context
 from tests.support.node_ids import id_of
+from tests.support.stepping import SteppingScheduler
 
 from .harness import at
 
@@ -40,7 +40,7 @@ class JoinerHarness:
         cluster_name: str = "",
         votes: bool = True,
     ) -> None:
-        self.time = Scheduler()
+        self.time = SteppingScheduler()
         member = Member(at(me), id_of("0"), votes=votes)
         self.seeds: dict[Endpoint, Seed] = {}
         self.refusing: set[Endpoint] = set()

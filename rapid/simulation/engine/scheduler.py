@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heappop, heappush
-from math import inf
 from typing import TypeVarTuple
 
 Arguments = TypeVarTuple("Arguments")
@@ -25,11 +24,6 @@ class Scheduler:
         """Set by a call after which :meth:`run` has to evaluate its condition."""
         self._calls: list[tuple[float, int, Callable[..., object], tuple[object, ...]]] = []
 
-    @property
-    def due(self) -> float:
-        """The time of the next call. Infinite when there is none."""
-        return self._calls[0][0] if self._calls else inf
-
     def at(self, moment: float, handler: Callable[[*Arguments], object], *arguments: *Arguments) -> None:
         """Schedule a call of the handler at a time that is not in the past."""
         self.scheduled += 1
@@ -38,13 +32,6 @@ class Scheduler:
     def after(self, delay: float, handler: Callable[[*Arguments], object], *arguments: *Arguments) -> None:
         """Schedule a call of the handler ``delay`` seconds from now."""
         self.at(self.now + delay, handler, *arguments)
-
-    def step(self) -> None:
-        """Advance the clock to the next scheduled call, and make that call. There must be one."""
-        moment, _, handler, arguments = heappop(self._calls)
-        if moment > self.now:
-            self.now = moment
-        handler(*arguments)
 
     def run(self, until: float, condition: Callable[[], bool] | None = None) -> bool:
         """Make all calls that are due up to ``until``, and set the clock to that time.
@@ -55,7 +42,7 @@ class Scheduler:
         calls = self._calls
         self.changed = False
         while calls and calls[0][0] <= until:
-            self.now, _, handler, arguments = heappop(calls)  # as in step, without the cost of a call
+            self.now, _, handler, arguments = heappop(calls)
             handler(*arguments)
             if self.changed and condition is not None:
                 self.changed = False

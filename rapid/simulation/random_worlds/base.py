@@ -78,13 +78,8 @@ class RandomWorld(ABC):
         except InvariantViolation as violation:
             problem, trace = str(violation), violation.trace
         stats = world.stats()
-        stats.update(self.counted())
         world.trace.mix(*(stats[name] for name in sorted(stats)))
         return Outcome(self.seed, world.trace.hash, world.events, stats, self.faults, problem, trace)
-
-    def counted(self) -> Counter[str]:
-        """Return the additional counters that this kind of world adds to its outcome."""
-        return Counter()
 
     def begin_fault(self, fault: str) -> None:
         """Record that a fault begins."""

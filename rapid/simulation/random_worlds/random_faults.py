@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -87,15 +86,12 @@ class RandomFaults(RandomWorld):
         self.size = rng.choice((rng.randint(3, 8), rng.randint(3, 12), rng.randint(9, 30)))
         self.merging = False
         self.members = self.populate()
-        self.second_rounds = 0
+        self.world.counts["second_classic_rounds"] = 0
         self.armed_fault: tuple[str, Callable[[Endpoint], None]] | None = None
         self._leaving: dict[Process, None] = {}
         self._incompatible: dict[Endpoint, None] = {}
         self.world.subscribe(self._supervise)
         self.world.watch(self._watch)
-
-    def counted(self) -> Counter[str]:
-        return Counter({"second_classic_rounds": self.second_rounds})
 
     def populate(self) -> list[Endpoint]:
         """Add members with one of several kinds of seeds.
@@ -193,7 +189,7 @@ class RandomFaults(RandomWorld):
         if not isinstance(message, GossipBatch):
             return
         if any(prepare.rank.round > 2 for prepare in message.prepares):
-            self.second_rounds += 1
+            self.world.counts["second_classic_rounds"] += 1
         if self.armed_fault is not None:
             step, strike = self.armed_fault
             if STEPS[step](message):

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from rapid.simulation import scenarios
 from rapid.simulation.arguments import require_at_least
 from rapid.simulation.engine.processors import Processors
-from rapid.simulation.errors import InvariantViolation, ScenarioError
+from rapid.simulation.errors import ScenarioError
 from rapid.simulation.world import World
 
 
@@ -110,9 +110,5 @@ class LoadStudy:
 
 def _time_agreement(world: World) -> float | None:
     """Wait until all members agree. Return the virtual seconds taken, or None on a timeout."""
-    try:
-        return world.expect_agreement(scenarios.BOOTSTRAP_TIMEOUT)
-    except InvariantViolation as violation:
-        if violation.invariant != "liveness":
-            raise
-        return None
+    began = world.now
+    return world.now - began if world.run_until(world.agreed, scenarios.BOOTSTRAP_TIMEOUT) else None

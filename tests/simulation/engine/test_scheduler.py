@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from math import inf
 
-from rapid.simulation.engine.scheduler import Scheduler
+from tests.support.stepping import SteppingScheduler
 
 
 def test_calls_are_made_in_the_order_of_their_moments_and_then_of_their_scheduling() -> None:
-    scheduler, made = Scheduler(), list[tuple[float, str]]()
+    scheduler, made = SteppingScheduler(), list[tuple[float, str]]()
 
     def call(name: str) -> None:
         made.append((scheduler.now, name))
@@ -23,7 +23,7 @@ def test_calls_are_made_in_the_order_of_their_moments_and_then_of_their_scheduli
 
 
 def test_it_stops_after_the_call_that_fulfils_the_condition() -> None:
-    scheduler, made = Scheduler(), list[int]()
+    scheduler, made = SteppingScheduler(), list[int]()
 
     def call(number: int, changed: bool) -> None:
         made.append(number)
@@ -38,7 +38,7 @@ def test_it_stops_after_the_call_that_fulfils_the_condition() -> None:
 
 
 def test_an_overdue_call_does_not_move_time_back() -> None:
-    scheduler = Scheduler()
+    scheduler = SteppingScheduler()
     scheduler.at(1.0, lambda: None)
     scheduler.now = 5.0
     scheduler.step()
