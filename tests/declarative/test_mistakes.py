@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from rapid import SettingsError, StateError
-from rapid._tools.agent.placement_file import PlacementFile
+from rapid._tools.agent.placement_file import read_placement
 from rapid.declarative import DataError, Infeasible, Model, Placed, Placement, PolicyError, placed
 
 from .policies import CAPACITY, SCHEMA, Tables
@@ -178,7 +178,7 @@ async def test_tables_of_a_newer_format_are_refused_by_all_readers_and_writers(f
     assert db.execute("SELECT * FROM placed_format").fetchall() == [(1,)]
     db.executescript("UPDATE placed_format SET version = 2")
     calls = [
-        PlacementFile(path).read,
+        lambda: read_placement(path),
         lambda: placement.place(now.token, now),
         lambda: Placement(db, CAPACITY, columns={}),
     ]

@@ -40,7 +40,6 @@ class MemberControl:
     def __init__(self, cluster: Cluster, counts: Counter[str] | None = None) -> None:
         self._cluster = cluster
         self._counts: Counter[str] = Counter() if counts is None else counts
-        """Metadata changes that timed out and are still being requested."""
         self._asking = asyncio.Lock()
         self._next_question = 0.0
 

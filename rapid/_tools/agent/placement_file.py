@@ -3,53 +3,53 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
 
-from rapid.declarative.placed import DECISIONS, item_name, items, opened
+from rapid.declarative.database import Database
+from rapid.declarative.placed import item_name, read_items
+from rapid.declarative.sqlite import SQLite, open_file
+from rapid.declarative.stored import require_format
 from rapid.errors import StateError
 
-
-class PlacementFile:
-    """A SQLite database with a placement. It is only read, and another process may write it meanwhile."""
-
-    def __init__(self, path: str) -> None:
-        self._path = path
-
-    def read(self) -> dict[str, Any]:
-        """Return the member of each item, and the latest moves. Blocks while the file is read.
-
-        Raises :class:`StateError` when there is no such file, or no placement in it.
-        """
-        try:
-            return self._read()
-        except sqlite3.Error as problem:
-            raise StateError(f"cannot read the placement in {self._path}: {problem}") from None
-
-    def _read(self) -> dict[str, Any]:
-        with closing(opened(self._path)) as db:
-            # one transaction, so that all rows belong to one placement
-            db.execute("BEGIN")
-            placed = db.execute("SELECT cluster_id, version FROM placed WHERE version >= 0").fetchone()
-            cluster_id, version = placed or (None, None)
-            members: dict[str, list[str]] = {}
-            unplaced: list[str] = []
-            for item, member in _items(db) if placed else ():
-                (unplaced if member is None else members.setdefault(member, [])).append(item)
-            columns = ("item", "before", "after", "reason")
-            moves = db.execute(f"SELECT {', '.join(columns)} FROM placed_moves WHERE version = ?", (version,))
-            return {
-                "cluster_id": cluster_id,
-                "version": version,
-                "members": members,
-                "unplaced": unplaced,
-                "moves": [dict(zip(columns, move, strict=True)) for move in moves],
-            }
+DECISIONS = r"""
+SELECT t.name, f."from"
+FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS f
+WHERE t.type = 'table' AND f."from" LIKE 'controllable\_\_%' ESCAPE '\' AND lower(f."table") = 'members'
+ORDER BY t.name, f."from"
+"""
+"""The query for the columns of a SQLite file that place items on members."""
 
 
-def _items(db: sqlite3.Connection) -> Iterator[tuple[str, str | None]]:
-    """Yield the name and the member of each item."""
-    for table, column in db.execute(DECISIONS).fetchall():
-        for key, member in items(db, table, column):
-            yield item_name(key), member
+def read_placement(path: str) -> dict[str, Any]:
+    """Return the member of each item in a SQLite file, and the latest moves. Blocks while the file is read.
+
+    Another process may write it meanwhile. Raises :class:`StateError` when there is no such file, or no
+    placement of a known format in it.
+    """
+    try:
+        # one transaction, so that all rows belong to one placement
+        with closing(open_file(path)) as connection, (db := SQLite(connection)).reading():
+            require_format(db)
+            return _read(db)
+    except sqlite3.Error as problem:
+        raise StateError(f"cannot read the placement in {path}: {problem}") from None
+
+
+def _read(db: Database) -> dict[str, Any]:
+    placed = db.execute("SELECT cluster_id, version FROM placed WHERE version >= 0")
+    cluster_id, version = placed[0] if placed else (None, None)
+    members: dict[str, list[str]] = {}
+    unplaced: list[str] = []
+    for table, column in db.execute(DECISIONS) if placed else ():
+        for key, member in read_items(db, table, column):
+            (unplaced if member is None else members.setdefault(member, [])).append(item_name(key))
+    columns = ("item", "before", "after", "reason")
+    moves = db.execute(f"SELECT {', '.join(columns)} FROM placed_moves WHERE version = ?", (version,))
+    return {
+        "cluster_id": cluster_id,
+        "version": version,
+        "members": members,
+        "unplaced": unplaced,
+        "moves": [dict(zip(columns, move, strict=True)) for move in moves],
+    }

@@ -12,18 +12,15 @@ from functools import partial
 from rapid._member.seeding.seeds import is_wildcard
 from rapid._tools.agent.agent_config import AgentConfig
 from rapid._tools.agent.control import MemberControl
-from rapid._tools.agent.events import Events
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.recorder import Recorder
 from rapid._tools.agent.reports import Report, as_listening, now
 from rapid._tools.agent.signals import call_at, end_soon, ending_signals
-from rapid._tools.agent.view_history import ViewHistory
-from rapid.detection.alert import Alert
 from rapid.errors import WITHOUT_SSL, LeaveTimeout, SettingsError, StateError
-from rapid.overlay.configuration import Configuration as Membership
 from rapid.overlay.member import Endpoint
 
 Print = Callable[[Report], None]
+Serving = Callable[[], AbstractAsyncContextManager[Endpoint]]
 
 
 class AgentService(MemberControl):
@@ -43,9 +40,8 @@ class AgentService(MemberControl):
         self._report = report
         self._departure: asyncio.Task[None] | None = None
         self._ended_by_signal = False
-        self._admin = None
-        if configuration.admin_at() is not None:
-            self._admin = _create_admin(configuration, self._counts)
+        at = configuration.admin_at()
+        self._serve_admin = None if at is None else self._prepare_admin(configuration, at)
 
     @property
     def was_told_to_leave(self) -> bool:
@@ -62,15 +58,16 @@ class AgentService(MemberControl):
         """
         loop = asyncio.get_running_loop()
         async with AsyncExitStack() as stack:
-            if self._admin is not None:
-                at = await stack.enter_async_context(self._admin(self, self._record, self._events))
+            if self._serve_admin is not None:
+                at = await stack.enter_async_context(self._serve_admin())
                 self._report(now("admin", url=f"http://{at}/"))
                 feed = self._cluster._feed
                 loopback = "[::1]" if ":" in at.host else "127.0.0.1"
                 feed.conditions.admin_url = (
                     f"http://{loopback}:{at.port}/" if is_wildcard(at.host) else f"http://{at}/"
                 )
-                feed.journal.listeners.append(partial(_forward_alert, loop, self._recorder.alerted))
+                # alerts arrive on the library's thread
+                feed.journal.listeners.append(partial(loop.call_soon_threadsafe, self._recorder.alerted))
             # the streams must end before the server waits for them
             stack.callback(self._events.close)
             following = asyncio.create_task(self._report_events(released))
@@ -145,54 +142,40 @@ class AgentService(MemberControl):
         self._report(report)
         self._events.append(report)
 
+    def _prepare_admin(self, configuration: AgentConfig, at: Endpoint) -> Serving:
+        """Return a function that serves the admin endpoint; :class:`SettingsError` without the extra."""
+        try:
+            from rapid._tools.agent.admin import Admin
+            from rapid._tools.agent.admin_access import AdminAccess
+            from rapid._tools.agent.server import bound, serving
+        except ModuleNotFoundError as missing:
+            if missing.name in ("ssl", "_ssl"):
+                raise SettingsError("admin", f"needs 'uvicorn', which needs ssl: {WITHOUT_SSL}") from None
+            if missing.name not in ("starlette", "uvicorn"):
+                raise
+            raise SettingsError(
+                "admin", f"needs the package {missing.name!r}; pip install 'rapid-membership[agent]'"
+            ) from None
+        from rapid._member.parsing import is_loopback
+        from rapid._tools.agent.metrics import exposition_of
+        from rapid.integrations.admin_token import choose_token
 
-AlertHandler = Callable[[Membership, Alert], None]
+        placement = None
+        if configuration.placement is not None:
+            from rapid._tools.agent.placement_file import read_placement
 
+            placement = partial(read_placement, configuration.placement)
+        # local users who lack the secret must not command a member that has it
+        has_tls = bool(configuration.secret or configuration.secret_file or configuration.tls_ca)
+        guard = AdminAccess(
+            is_loopback(at.host), choose_token(configuration.admin_token, "admin_token"), has_tls
+        )
 
-def _forward_alert(
-    loop: asyncio.AbstractEventLoop, handler: AlertHandler, about: Membership, alert: Alert
-) -> None:
-    """Pass an alert from the library's thread to the event loop of the agent."""
-    loop.call_soon_threadsafe(handler, about, alert)
+        @asynccontextmanager
+        async def serve() -> AsyncIterator[Endpoint]:
+            exposition = exposition_of(self._cluster, self._counts)
+            admin = Admin(self, self._record, self._events, guard, exposition, placement, self.ask_others)
+            async with serving(admin.application(), bound(at), self._counts) as where:
+                yield where
 
-
-Serving = Callable[[AgentService, ViewHistory, Events], AbstractAsyncContextManager[Endpoint]]
-
-
-def _create_admin(configuration: AgentConfig, counts: Counter[str]) -> Serving:
-    """Return a function that serves the admin endpoint. Raises :class:`SettingsError` without the extra."""
-    try:
-        from rapid._tools.agent.admin import Admin
-        from rapid._tools.agent.admin_access import AdminAccess
-        from rapid._tools.agent.server import bound, serving
-    except ModuleNotFoundError as missing:
-        if missing.name in ("ssl", "_ssl"):
-            raise SettingsError("admin", f"needs 'uvicorn', which needs ssl: {WITHOUT_SSL}") from None
-        if missing.name not in ("starlette", "uvicorn"):
-            raise
-        raise SettingsError(
-            "admin", f"needs the package {missing.name!r}; pip install 'rapid-membership[agent]'"
-        ) from None
-    from rapid._member.parsing import is_loopback
-    from rapid._tools.agent.metrics import exposition_of
-    from rapid.integrations.admin_token import choose_token
-
-    at = configuration.admin_at()
-    assert at is not None, "the caller has checked it"
-    placement = None
-    if configuration.placement is not None:
-        from rapid._tools.agent.placement_file import PlacementFile
-
-        placement = PlacementFile(configuration.placement).read
-    # local users who lack the secret must not command a member that has it
-    has_tls = bool(configuration.secret or configuration.secret_file or configuration.tls_ca)
-    guard = AdminAccess(is_loopback(at.host), choose_token(configuration.admin_token, "admin_token"), has_tls)
-
-    @asynccontextmanager
-    async def serve(agent: AgentService, record: ViewHistory, events: Events) -> AsyncIterator[Endpoint]:
-        exposition = exposition_of(agent._cluster, counts)
-        admin = Admin(agent, record, events, guard, exposition, placement, agent.ask_others)
-        async with serving(admin.application(), bound(at), counts) as where:
-            yield where
-
-    return serve
+        return serve

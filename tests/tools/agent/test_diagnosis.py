@@ -9,11 +9,17 @@ import asyncio
 import pytest
 
 import rapid
-from rapid._tools.agent.diagnosis import diagnose
+from rapid._tools.agent.diagnosis import STUCK_AFTER, _arrange, _find
+from rapid._tools.agent.diagnosis.facts import Facts
 from rapid._tools.agent.inquiry import inquire
 from rapid.cli.status import as_text
 from rapid.testing import VirtualNetwork
 from tests.support.internals import transport_of
+
+
+def diagnose(answers):
+    """Return the findings from one round of answers, including those that may be transient."""
+    return _arrange(_find(Facts(answers), STUCK_AFTER))
 
 
 class Status:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from rapid import StateError
-from rapid._tools.agent.placement_file import PlacementFile
+from rapid._tools.agent.placement_file import read_placement
 from tests.support.processes import run_python
 
 from .stub import CLUSTER, Stub, at, member
@@ -46,11 +46,11 @@ def test_what_placement_has_written_is_read(path: Path) -> None:
             "unplaced": [],
             "moves": [],
         }
-        assert PlacementFile(str(path)).read() == empty
+        assert read_placement(str(path)) == empty
         view = stub.change([member(0), member(1)])
         placement.place(view.token, view)
         db.execute("INSERT INTO shards VALUES ('b', 1, NULL)")
-    found = PlacementFile(str(path)).read()
+    found = read_placement(str(path))
     assert (found["cluster_id"], found["version"], found["unplaced"]) == (str(CLUSTER), 1, ["b/1"])
     members = found["members"]
     assert sorted(members) == [str(at(0)), str(at(1))]
@@ -64,9 +64,9 @@ def test_what_placement_has_written_is_read(path: Path) -> None:
 
 def test_a_file_without_a_placement_is_named_and_not_made(path: Path, tmp_path: Path) -> None:
     with pytest.raises(StateError, match=r"placement\?.sqlite: no such table: placed"):
-        PlacementFile(str(path)).read()
+        read_placement(str(path))
     with pytest.raises(StateError, match="unable to open"):
-        PlacementFile(str(tmp_path / "missing.sqlite")).read()
+        read_placement(str(tmp_path / "missing.sqlite"))
     assert not (tmp_path / "missing.sqlite").exists()
 
 

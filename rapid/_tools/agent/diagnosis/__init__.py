@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from rapid._tools.agent.diagnosis import connections, membership, stalls, work
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from rapid._member.transport.transport import Transport
     from rapid.overlay.member import Endpoint
 
-__all__ = ["Finding", "diagnose", "examine", "title"]
+__all__ = ["Finding", "examine", "title"]
 
 STUCK_AFTER = 30.0
 """Seconds after which a lock that others wait for counts as stuck."""
@@ -60,11 +60,6 @@ async def examine(
         for one in found
         if not one.unless_gone or any((one.code, sign) in doubts for sign in one.unless_gone)
     )
-
-
-def diagnose(answers: Sequence[Answer], stuck_after: float = STUCK_AFTER) -> list[Finding]:
-    """Return the findings from one round of answers, including those that may be transient."""
-    return _arrange(_find(Facts(answers), stuck_after))
 
 
 def _find(facts: Facts, stuck_after: float) -> list[Finding]:
