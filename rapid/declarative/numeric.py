@@ -64,10 +64,8 @@ def _classify(column: exp.Column, bound: Bound) -> bool | None:
     if not isinstance(parent, (*ORDERINGS, exp.Between)):
         return None
     sides = list(parent.iter_expressions())
-    if any(_is_numeric_column(side, bound.query) for side in sides):
-        # the affinity of that column converts the other side
-        return True
-    if any(side.is_number for side in sides):
+    # the affinity of a numeric column converts the other side
+    if any(side.is_number or _is_numeric_column(side, bound.query) for side in sides):
         return True
     return False if any(map(_is_number, sides)) else None
 

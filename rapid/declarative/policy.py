@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from itertools import groupby
 from os import PathLike
 from pathlib import Path
 
@@ -148,16 +149,8 @@ def _read_file(path: Path) -> bytes:
 
 
 def _split(tokens: Sequence[Token]) -> Iterator[list[Token]]:
-    part: list[Token] = []
-    for token in tokens:
-        if token.token_type == TokenType.SEMICOLON:
-            if part:
-                yield part
-            part = []
-        else:
-            part.append(token)
-    if part:
-        yield part
+    runs = groupby(tokens, lambda token: token.token_type == TokenType.SEMICOLON)
+    return (list(run) for is_separator, run in runs if not is_separator)
 
 
 def _statement(text: Text, tokens: Sequence[Token]) -> Statement:
