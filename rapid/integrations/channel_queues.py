@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
+from rapid._base.concurrency.futures import resolve
 from rapid._base.concurrency.originals import RLock
 from rapid._member.process.clock import clock
 
@@ -119,7 +120,7 @@ class Queues:
             readers, channel.readers = channel.readers, []
             for reader in readers:
                 with suppress(RuntimeError):  # its loop is closed
-                    reader.get_loop().call_soon_threadsafe(_wake, reader)
+                    reader.get_loop().call_soon_threadsafe(resolve, reader, None)
         return fits
 
     def _expire(self, channel: _Channel, now: float) -> None:
@@ -147,8 +148,3 @@ class Queues:
 
 def _is_gap(queue: deque[tuple[float, bytes]], index: int) -> bool:
     return bool(queue) and queue[index][1] == GAP
-
-
-def _wake(reader: asyncio.Future[None]) -> None:
-    if not reader.done():
-        reader.set_result(None)

@@ -48,23 +48,19 @@ class Client:
         self._size = 0
         self._last: Message = {"type": ""}
         self._is_events = False
-        self._is_gone = False
+        self.is_gone = False
         self._is_refused = False
 
     @property
     def is_too_large(self) -> bool:
         return self._size > self._body_limit
 
-    @property
-    def is_gone(self) -> bool:
-        return self._is_gone
-
     async def receive(self) -> Message:
         if self._is_refused:  # servers differ in what follows a refusal, and granian's worker dies of it
             return {"type": "websocket.disconnect", "code": _ABNORMAL}
         if not self.is_too_large:
             message = await self._receive()
-            self._is_gone |= message["type"].endswith(".disconnect")
+            self.is_gone |= message["type"].endswith(".disconnect")
             self._size += len(message.get("body", b""))
             if not self.is_too_large:
                 return message
@@ -86,7 +82,7 @@ class Client:
         """
         last, kind = self._last, self._last["type"]
         is_open = kind in ("websocket.accept", "websocket.send")
-        if self._is_gone or (how == DONE and not (self.is_too_large or is_open)):
+        if self.is_gone or (how == DONE and not (self.is_too_large or is_open)):
             return
         if not kind and self.is_too_large:
             await respond(self.scope, self._send, 413, f"The body is larger than {self._body_limit} bytes.")
@@ -163,7 +159,9 @@ class Remote:
     """The ``receive`` and ``send`` of an application whose client is connected to another member."""
 
     def __init__(self, scope: Scope, tunnel: Tunnel) -> None:
-        self._has_sent = self._has_answered = False
+        self.has_answered = False
+        """Whether a whole HTTP response was sent."""
+        self._has_sent = False
         self._tunnel = tunnel
         self._is_websocket = scope["type"] == "websocket"
         self._disconnect: Message | None = None
@@ -176,11 +174,6 @@ class Remote:
     def is_routine(self, error: Exception) -> bool:
         is_gone = self._disconnect is not None or self._tunnel.reason is not None
         return isinstance(error, LeaseLost) or (is_gone and isinstance(error, ConnectionResetError))
-
-    @property
-    def has_answered(self) -> bool:
-        """Whether a whole HTTP response was sent."""
-        return self._has_answered
 
     async def receive(self) -> Message:
         async with self._reading:
@@ -197,7 +190,7 @@ class Remote:
 
     async def send(self, message: Message) -> None:
         self._has_sent = True
-        self._has_answered = message["type"] == "http.response.body" and not message.get("more_body")
+        self.has_answered = message["type"] == "http.response.body" and not message.get("more_body")
         if self._disconnect is None and await _send(self._tunnel, message):
             return
         if self._is_websocket:

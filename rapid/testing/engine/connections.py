@@ -9,6 +9,7 @@ from functools import partial
 from math import inf, sqrt
 from typing import TYPE_CHECKING, Any
 
+from rapid._base.concurrency.futures import resolve
 from rapid._base.grpc_import import grpc
 from rapid._member.transport.grpc_options import Options
 from rapid.testing.streams import BROKEN, EOF, Server, Stream
@@ -77,7 +78,7 @@ class Pipe:
             self._flying = deque(item if item is EOF else None for item in self._flying)
         self.send(EOF)
         self.is_shut = True
-        _wake(self._writer)
+        resolve(self._writer, None)
 
     async def write(self, frame: bytes) -> None:
         """Send a frame once flow control allows it, and return when the link has taken it."""
@@ -85,7 +86,7 @@ class Pipe:
             loop = asyncio.get_running_loop()
             self._writer = room = loop.create_future()
             if wait < inf:
-                self._wires.scheduler.call_at(self._wires.scheduler.now + wait, partial(_wake, room))
+                self._wires.scheduler.call_at(self._wires.scheduler.now + wait, partial(resolve, room, None))
             await room
         if self.is_shut:
             raise asyncio.InvalidStateError("the stream has ended")
@@ -117,12 +118,12 @@ class Pipe:
         if type(item) is bytes:
             back = self._back.latency
             self._credits.append((self._wires.scheduler.now + (back[0] + back[1]) / 2, len(item)))
-            _wake(self._writer)
+            resolve(self._writer, None)
         return item
 
     def deliver(self, item: object) -> None:
         self.inbox.append(item)
-        _wake(self._reader)
+        resolve(self._reader, None)
 
     def reconsider(self) -> None:
         """Resume delivery if the link works again, and wake the writer."""
@@ -130,7 +131,7 @@ class Pipe:
             stuck, self._stuck = self._stuck, 0
             for _ in range(stuck):
                 self._schedule_arrival(0.0)
-        _wake(self._writer)
+        resolve(self._writer, None)
 
     def _time_to_room(self, size: int) -> float:
         if self._unread + size <= self.window:
@@ -204,11 +205,6 @@ class Pipe:
         elif self._stuck:
             count, self._stuck = self._stuck, 0
             self._transmit(count, RETRANSMISSION_TIMEOUT)
-
-
-def _wake(waiter: asyncio.Future[None] | None) -> None:
-    if waiter is not None and not waiter.done():
-        waiter.set_result(None)
 
 
 class Connection(Stream):

@@ -10,6 +10,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 from contextvars import Context
+from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
 from typing import Any, Protocol
 
@@ -57,26 +58,17 @@ class ScheduledProcess(Environment):
         raise NotImplementedError
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Handle:
     """A callback of a process, in place of ``asyncio.Handle`` and ``asyncio.TimerHandle``."""
 
-    __slots__ = ("args", "callback", "context", "due", "loop", "process")
-
-    def __init__(
-        self,
-        callback: Callable[..., object],
-        args: tuple[Any, ...],
-        context: Context,
-        loop: asyncio.AbstractEventLoop,
-        process: ScheduledProcess,
-    ) -> None:
-        self.callback: Callable[..., object] | None = callback
-        self.args = args
-        self.context = context
-        self.loop = loop
-        self.process = process
-        self.due: float | None = None
-        """The time of a timer, on the clock of its process."""
+    callback: Callable[..., object] | None
+    args: tuple[Any, ...]
+    context: Context
+    loop: asyncio.AbstractEventLoop
+    process: ScheduledProcess
+    due: float | None = None
+    """The time of a timer, on the clock of its process."""
 
     def cancel(self) -> None:
         self.callback, self.args = None, ()
