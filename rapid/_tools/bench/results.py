@@ -34,21 +34,17 @@ _NOTICEABLE = 0.1
 
 
 def bootstrap_times(run: Run) -> list[Time]:
-    """Return each member's time from the signal to join to its first full view; None if it had none."""
-    return _times_from(run, "released")
-
-
-def cold_times(run: Run) -> list[Time]:
-    """Return each member's time from the first start to its first full view, or None if it had none."""
-    return _times_from(run, "started")
-
-
-def _times_from(run: Run, name: str) -> list[Time]:
-    begin = run.at(name)
+    """Return each member's time from the start of the clock to its first full view; None if it had none."""
+    begin = run.at(_name_beginning(run))
     if begin is None:
         return [None] * run.nodes
     times = [process.reached(run.nodes, begin.at) for process in run.members()]
     return times + [None] * (run.nodes - len(times))
+
+
+def _name_beginning(run: Run) -> str:
+    """Return the moment at which a run's bootstrap began: the signal to join or, if cold, a start."""
+    return BEGIN[COLD if run.experiment == COLD else "bootstrap"]
 
 
 def crash_times(run: Run) -> list[Time]:
@@ -81,22 +77,8 @@ Values = dict[str, float]
 
 def bootstrap(run: Run) -> Values:
     """Return the slowest member's time, the distinct view sizes, the costs, and the memory."""
-    values = _formation(run, "released", bootstrap_times(run))
-    if (released := run.at("released")) is not None and released.cpu:
-        starts = [used for key, used in released.cpu.items() if run.processes[key].role != SERVER]
-        values["start_cpu_ms"] = 1000 * fmean(starts)
-        if "cpu_seconds" in values:
-            values["cpu_with_starts"] = values["cpu_seconds"] + sum(starts)
-    return values
-
-
-def bootstrap_cold(run: Run) -> Values:
-    """Return the same values as :func:`bootstrap`, including the start of the processes."""
-    return _formation(run, "started", cold_times(run))
-
-
-def _formation(run: Run, name: str, times: Sequence[Time]) -> Values:
-    values = _last("bootstrap_seconds", times)
+    name = _name_beginning(run)
+    values = _last("bootstrap_seconds", bootstrap_times(run))
     begin, formed, settled = run.at(name), run.at("formed"), run.at("settled")
     if begin is not None:
         values["bootstrap_sizes"] = len(run.sizes_while_forming(begin.at))
@@ -104,6 +86,12 @@ def _formation(run: Run, name: str, times: Sequence[Time]) -> Values:
         values |= _cost(run, name, "formed")
     if settled is not None:
         values |= _memory(run, settled)
+    # the costs of a cold bootstrap, which has no release, include the starts already
+    if (released := run.at("released")) is not None and released.cpu:
+        starts = [used for key, used in released.cpu.items() if run.processes[key].role != SERVER]
+        values["start_cpu_ms"] = 1000 * fmean(starts)
+        if "cpu_seconds" in values:
+            values["cpu_with_starts"] = values["cpu_seconds"] + sum(starts)
     return values
 
 
@@ -219,7 +207,7 @@ def _rings(run: Run, faulty: str) -> Values:
 
 VALUES: dict[str, Callable[[Run], Values]] = {
     "bootstrap": bootstrap,
-    COLD: bootstrap_cold,
+    COLD: bootstrap,
     "crash": crash,
     "freeze": crash,
     "idle": idle,
@@ -229,7 +217,7 @@ VALUES: dict[str, Callable[[Run], Values]] = {
 }
 TIMES: dict[str, Callable[[Run], list[Time]]] = {
     "bootstrap": bootstrap_times,
-    COLD: cold_times,
+    COLD: bootstrap_times,
     "crash": crash_times,
     "freeze": crash_times,
     **dict.fromkeys(FAULTS, fault_times),

@@ -12,10 +12,8 @@ from rapid._tools.bench.results import (
     TIMES,
     VALUES,
     bootstrap,
-    bootstrap_cold,
     bootstrap_times,
     churn,
-    cold_times,
     crash,
     crash_times,
     idle,
@@ -80,8 +78,8 @@ def test_a_cold_bootstrap_counts_from_the_start_of_the_processes(tmp_path: Path)
     with Store(tmp_path / "db") as store:
         cold_bootstrap_of_three(store, store.session(ORIGIN))
     run = only(tmp_path / "db")
-    assert cold_times(run) == [6.0, 7.0, 7.5]
-    assert bootstrap_cold(run) == {
+    assert bootstrap_times(run) == [6.0, 7.0, 7.5]
+    assert bootstrap(run) == {
         "bootstrap_seconds": 7.5,
         "bootstrap_sizes": 2,
         # all that they have ever used
@@ -102,9 +100,9 @@ def test_a_process_started_after_the_limit_counts_as_never_complete(tmp_path: Pa
         other = store.begin(store.session(ORIGIN), Plan("bootstrap-cold", "rapid", "1", 3, 2))
         store.end(other, FAILED, "its server did not start")
         late, without = load(store)
-    assert cold_times(late) == [1.0, None, None]
-    assert cold_times(without) == [None, None, None]
-    assert "bootstrap_seconds" not in bootstrap_cold(late)
+    assert bootstrap_times(late) == [1.0, None, None]
+    assert bootstrap_times(without) == [None, None, None]
+    assert "bootstrap_seconds" not in bootstrap(late)
 
 
 def test_a_process_that_never_started_counts_as_never_complete(tmp_path: Path) -> None:
