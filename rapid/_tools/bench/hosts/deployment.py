@@ -64,10 +64,10 @@ class RemoteAgent(AgentProcess):
         super().__init__(cast("Process", self.handle), name)
 
     def release(self) -> None:
-        self.host.link.post("release", keys=[self.handle.pid], at=None)
+        self.host.link.post("members.release", keys=[self.handle.pid], at=None)
 
     def _signal(self, number: signal.Signals) -> None:
-        self.host.link.post("signal", keys=[self.handle.pid], number=int(number), at=None)
+        self.host.link.post("members.signal", keys=[self.handle.pid], number=int(number), at=None)
 
 
 class _RemoteFleet(Fleet):
@@ -148,12 +148,12 @@ class RemoteDeployment:
         return agent
 
     def release(self, agents: Sequence[AgentProcess]) -> float:
-        return self._schedule("release", agents)
+        return self._schedule("members.release", agents)
 
     def send(self, agents: Sequence[AgentProcess], number: signal.Signals) -> float:
         for agent in agents:
             agent.may_end = True
-        return self._schedule("signal", agents, number=int(number))
+        return self._schedule("members.signal", agents, number=int(number))
 
     def suspend(self, agents: Sequence[AgentProcess]) -> float:
         return self.send(agents, signal.SIGSTOP)

@@ -64,7 +64,7 @@ class RemoteTestbed:
             if returned := self._connections.connect():
                 self._connections.assign_addresses()
                 self._install(returned)
-            gather(host.link.request("check_space") for host in self._connections.hosts)
+            gather(host.link.request("workspace.check_space") for host in self._connections.hosts)
         except HostError as problem:
             raise HostError(f"{problem}\nthe finished runs are stored; continue with --resume") from problem
 
@@ -81,7 +81,7 @@ class RemoteTestbed:
         if not self._has_logs:
             return
         _announce(f"fetching the logs into {into}")
-        packing = {host: host.link.request("pack_logs") for host in self._connections.hosts}
+        packing = {host: host.link.request("workspace.pack_logs") for host in self._connections.hosts}
         problems = [str(problem) for reply in packing.values() if (problem := reply.exception())]
         packed = [host for host, reply in packing.items() if reply.exception() is None]
         files = {host: self._scratch / f"logs-{number}.tar.gz" for number, host in enumerate(packed)}
@@ -103,13 +103,15 @@ class RemoteTestbed:
         bundles = {host: self._bundle_for(host) for host in hosts}
         # beside the archive and its content, compiled files may take as much room again
         gather(
-            host.link.request("check_space", needed=bundle.file.stat().st_size + 2 * bundle.size)
+            host.link.request("workspace.check_space", needed=bundle.file.stat().st_size + 2 * bundle.size)
             for host, bundle in bundles.items()
         )
         self._transfer("copy", {host: bundle.file for host, bundle in bundles.items()})
         modules = sorted({peer.module[0] for peer in self._peers if peer.module} | {"grpc"})
         gather(
-            host.link.request("install", launchers=bundle.launchers, placeholder=PLACEHOLDER, modules=modules)
+            host.link.request(
+                "workspace.install", launchers=bundle.launchers, placeholder=PLACEHOLDER, modules=modules
+            )
             for host, bundle in bundles.items()
         )
 

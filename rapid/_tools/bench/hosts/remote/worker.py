@@ -1,7 +1,8 @@
 """Executes the controller's requests on a host, and cleans up when the controller is gone.
 
-Both directions carry one JSON object per line. A request names a method of :class:`Worker` and its
-arguments. A request with an ``id`` gets a reply; the failure of one without is sent as the event ``problem``.
+Both directions carry one JSON object per line. A request names a method of :class:`Worker` or of one of its
+parts, such as ``members.signal``, and gives the arguments. A request with an ``id`` gets a reply; the failure
+of one without is sent as the event ``problem``.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import threading
 import time
 from contextlib import suppress
 from dataclasses import astuple
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
@@ -47,8 +49,6 @@ class Worker:
 
     def open(self, parent: str) -> tuple[str, Facts]:
         """Create the benchmark's directory below ``parent``. Return its path and this host's properties."""
-        if not sys.platform.startswith("linux"):
-            raise OSError(f"benchmarks need Linux, and this is {sys.platform}")
         try:
             self.workspace = self._space = Workspace(Path(parent).expanduser())
         except OSError as problem:
@@ -82,9 +82,6 @@ class Worker:
                     " 20000-31999 between the hosts, or set rapid_address"
                 ) from problem
 
-    def check_space(self, needed: int = 0) -> None:
-        self._space.check_space(needed)
-
     def check_faults(self) -> str | None:
         """Return the reason why this host cannot drop packets, or None if it can."""
         try:
@@ -99,17 +96,11 @@ class Worker:
             return str(problem)
         return None
 
-    def install(self, launchers: list[str], placeholder: str, modules: list[str]) -> None:
-        self._space.install(launchers, placeholder, modules)
-
-    def pack_logs(self) -> None:
-        self._space.pack_logs()
-
     def clock(self) -> float:
         return time.time()
 
     def begin(self, label: str) -> None:
-        self._members = Members(self._space, label, send)
+        self.members = Members(self._space, label, send)
 
     def allocate(self, count: int) -> list[str]:
         found = free_addresses(count, self._address)
@@ -119,23 +110,17 @@ class Worker:
 
     def launch(self, key: int, command: list[str], address: str, faulty: bool) -> None:
         try:
-            self._members.launch(key, command, address, faulty)
+            self.members.launch(key, command, address, faulty)
         except (OSError, RuntimeError) as problem:
-            count = len(self._members.processes)
+            count = len(self.members.processes)
             raise OSError(f"cannot start another process beside {count}: {problem}") from problem
 
-    def release(self, keys: list[int], at: float | None) -> None:
-        self._members.release(keys, at)
-
-    def signal(self, keys: list[int], number: int, at: float | None) -> None:
-        self._members.signal(keys, number, at)
-
     def drop(self, direction: str | None, percent: int) -> None:
-        assert self._members.filter is not None, "the faulty process runs here"
-        self._members.filter.drop(direction, percent)
+        assert self.members.filter is not None, "the faulty process runs here"
+        self.members.filter.drop(direction, percent)
 
     def measure(self, keys: list[int], memory: bool) -> dict[str, Any]:
-        groups = {self._members.processes[key].pid: key for key in keys}
+        groups = {self.members.processes[key].pid: key for key in keys}
         traffic = sent_traffic(self._address)
         moment = measure("", groups, memory=memory)
         usage = [(groups[group], *astuple(used)) for group, used in moment.usage.items()]
@@ -143,9 +128,9 @@ class Worker:
 
     def end(self) -> float:
         """Kill the run's processes, and return the most seconds by which a timed join or signal was late."""
-        self._members.end()
+        self.members.end()
         self._space.check_space()
-        return self._members.late
+        return self.members.late
 
 
 def send(**message: object) -> None:
@@ -184,7 +169,7 @@ def _serve(worker: Worker, request: dict[str, Any]) -> None:
     signal.alarm(0)
     method, key = request.pop("do", None), request.pop("id", None)
     try:
-        reply = {"result": getattr(worker, method)(**request) if method else None}
+        reply = {"result": attrgetter(method)(worker)(**request) if method else None}
     except Exception as problem:
         reply = {"cause": str(problem) if isinstance(problem, OSError) else repr(problem)}
     signal.alarm(LEASE)
