@@ -6,7 +6,7 @@ import json
 import sqlite3
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import asdict, astuple, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -109,33 +109,27 @@ class Store:
     """
 
     def __init__(self, file: Path, *, read_only: bool = False) -> None:
-        try:
-            self._db = sqlite3.connect(file, timeout=_BUSY_TIMEOUT)
-        except sqlite3.Error as problem:
-            raise RapidError(
-                f"{file} is not a database of results: {problem}; name another file"
-            ) from problem
-        try:
-            self._prepare(file, read_only)
-        except BaseException:
-            self._db.close()
-            raise
+        with ExitStack() as on_failure:
+            try:
+                self._db = sqlite3.connect(file, timeout=_BUSY_TIMEOUT)
+                on_failure.callback(self.close)
+                if self._read_format() != FORMAT:
+                    self._convert(file, read_only)
+            except sqlite3.Error as problem:
+                raise RapidError(
+                    f"{file} is not a database of results: {problem}; name another file"
+                ) from problem
+            on_failure.pop_all()
 
-    def _prepare(self, file: Path, read_only: bool) -> None:
-        try:
-            if self._read_format() != FORMAT:
-                if read_only:
-                    with closing(self._db) as stored:
-                        self._db = sqlite3.connect(":memory:")
-                        stored.backup(self._db)
-                with self._db as db:
-                    # another benchmark may create or migrate the file at the same time
-                    db.execute("begin immediate")
-                    self._migrate(file)
-        except sqlite3.Error as problem:
-            raise RapidError(
-                f"{file} is not a database of results: {problem}; name another file"
-            ) from problem
+    def _convert(self, file: Path, read_only: bool) -> None:
+        if read_only:
+            with closing(self._db) as stored:
+                self._db = sqlite3.connect(":memory:")
+                stored.backup(self._db)
+        with self._db as db:
+            # another benchmark may create or migrate the file at the same time
+            db.execute("begin immediate")
+            self._migrate(file)
 
     def _read_format(self) -> int:
         return int(self.rows("pragma user_version")[0][0])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import secrets
+import signal
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -134,12 +135,10 @@ class Trial:
         reports = (one for each in self._participants for one in each.agent.events("listening"))
         return [report for report in reports if "settings" in report]
 
-    def measure(self, name: str, *, memory: bool = False) -> Moment:
+    def measure(self, name: str, *, memory: bool = False) -> None:
         """Record the time and the resource usage of the running processes, under the label ``name``."""
         running = [participant.agent for participant in self._participants if participant.killed is None]
-        moment = self.deployment.measure(name, running, memory=memory)
-        self.moments.append(moment)
-        return moment
+        self.moments.append(self.deployment.measure(name, running, memory=memory))
 
     def measure_last(self, name: str) -> None:
         """Record the final resource usage, including memory. The cluster cannot be used afterwards."""
@@ -254,7 +253,7 @@ class Trial:
     def _list_setting_options(self, patience: float) -> list[str]:
         options = [f"--set={name}={value!r}" for name, value in self._changes.items()]
         # the other libraries try to join for ever
-        if self.peer.gives_up and "join_timeout" not in self._changes:
+        if self.peer.takes_settings and "join_timeout" not in self._changes:
             options += ["--join-timeout", f"{patience:g}"]
         return options
 
@@ -294,7 +293,7 @@ class Trial:
     async def stop(self, agent: AgentProcess) -> None:
         """Make a member leave as its library does it, and wait until its process has ended."""
         self._mark_ended([agent], time.time())
-        agent.send(self.peer.graceful)
+        agent.send(signal.SIGTERM)
         await self.until(lambda agent: agent.ended, [agent], "not ended")
 
     async def agree(self, size: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import signal
 import socket
 from asyncio.subprocess import Process
 from pathlib import Path
@@ -173,7 +174,7 @@ class TestEmbedded:
                 agent.release()
             await fleet.until_each(lambda agent: agent.size == 2, agents, 30, "no view of 2")
             assert agents[0].views[-1]["members"] == sorted((first, second))
-            agents[1].send(peer.graceful)
+            agents[1].send(signal.SIGTERM)
             await fleet.until_each(lambda agent: agent.ended, [agents[1]], 30, "not ended")
             await fleet.until_each(lambda agent: agent.size == 1, [agents[0]], 30, "the other has not left")
             assert [name for _, name in removals(agents[0].views)] == [second]
@@ -192,13 +193,13 @@ class TestEmbedded:
         async with Fleet() as fleet:
             agent = await fleet.launch(peer.command(address, [address], "--wait"), "a")
             await fleet.until_each(lambda agent: agent.is_ready, [agent], 30, "not ready")
-            agent.send(peer.graceful)
+            agent.send(signal.SIGTERM)
             await fleet.until_each(lambda agent: agent.ended, [agent], 30, "not ended")
             assert agent.status == 0
 
     @pytest.mark.parametrize("peer", PEERS, ids=lambda peer: peer.name)
     def test_only_agents_of_rapid_are_given_a_deadline(self, peer: Peer) -> None:
-        assert peer.gives_up == peer.name.startswith("rapid")
+        assert peer.takes_settings == peer.name.startswith("rapid")
 
 
 @pytest.mark.slow
