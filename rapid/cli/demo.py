@@ -8,7 +8,7 @@ import json
 import random
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from rapid._base.listing import list_some
@@ -18,6 +18,7 @@ from rapid._tools.agent.forking import fork_server
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.signals import call_at, ending_signals
 from rapid._tools.bench import capacity, peers
+from rapid._tools.bench.deployment import AT_ONCE
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.machine import read_machine
 from rapid.cli import fail
@@ -25,9 +26,6 @@ from rapid.cli.agreement import summary
 from rapid.cli.display import Display, display_for
 from rapid.errors import RapidError
 from rapid.proto.values import MEMBERS_LIMIT
-
-AT_ONCE = 8
-"""The number of processes that start at the same time. More would only wait for the processors."""
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -176,7 +174,9 @@ class Demo:
         self.display.phase(f"starting {self.nodes} processes{voting}")
         seed = await self.fleet.start(*self.options)
         seed.release()
-        await self._wait_for(lambda: seed.view, lambda: f"{seed} has not bootstrapped a cluster")
+        await self.fleet.until(
+            lambda: seed.view, self.limit, lambda: f"{seed} has not bootstrapped a cluster"
+        )
         for count in range(1, self.nodes):
             without_vote = ["--no-vote"] if self.voters is not None and count >= self.voters else []
             await self.fleet.start(*self.options, *without_vote, "--seed", str(seed.endpoint))
@@ -209,8 +209,8 @@ class Demo:
         def starting() -> list[AgentProcess]:
             return [agent for agent in self.fleet.agents if not agent.is_ready]
 
-        await self._wait_for(
-            lambda: len(starting()) <= all_but, lambda: f"not ready: {list_some(starting())}"
+        await self.fleet.until(
+            lambda: len(starting()) <= all_but, self.limit, lambda: f"not ready: {list_some(starting())}"
         )
 
     async def _wait_for_agreement(self, agents: Sequence[AgentProcess]) -> None:
@@ -219,9 +219,6 @@ class Demo:
         await self.fleet.until_each(
             lambda agent: agent.size == size, agents, self.limit, f"no view of {size}"
         )
-
-    async def _wait_for(self, condition: Callable[[], object], missing: Callable[[], str]) -> None:
-        await self.fleet.until(condition, self.limit, missing)
 
 
 def as_text(outcome: dict[str, Any]) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import sys
 import time
-from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
@@ -25,30 +24,22 @@ if TYPE_CHECKING:
 def display_for(args: argparse.Namespace) -> Display:
     """Return a live table on a terminal if rich is installed, otherwise plain lines."""
     if args.json:
-        return Nothing()
+        return Display()
     if sys.stdout.isatty() and find_spec("rich") is not None:
         return Table()
     return Lines()
 
 
-class Display(AbstractContextManager["Display"], ABC):
-    """Shows each phase of the demo, and the agents after each of their reports."""
+class Display(AbstractContextManager["Display"]):
+    """Gets each phase of the demo, and the agents after each of their reports. This base shows nothing."""
 
-    @abstractmethod
-    def phase(self, text: str) -> None: ...
-
-    @abstractmethod
-    def show(self, agents: Sequence[AgentProcess]) -> None: ...
-
-    def __exit__(self, *_: object) -> None:
-        return None
-
-
-class Nothing(Display):
     def phase(self, text: str) -> None:
         pass
 
     def show(self, agents: Sequence[AgentProcess]) -> None:
+        pass
+
+    def __exit__(self, *_: object) -> None:
         pass
 
 

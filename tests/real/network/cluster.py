@@ -20,8 +20,8 @@ from typing import Self
 from rapid._base.listing import list_some
 from rapid._tools.agent.fleet import AgentProcess, Fleet, Overdue
 from rapid._tools.agent.reports import Report
+from rapid._tools.bench.deployment import AT_ONCE
 from rapid._tools.bench.network import Network
-from rapid.cli.demo import AT_ONCE
 
 PORT = 7400
 AGENT = (sys.executable, "-m", "rapid", "agent", "--json", "--exit-with-stdin", "--no-tls")
