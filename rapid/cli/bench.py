@@ -174,7 +174,10 @@ def _compare(args: argparse.Namespace) -> int:
 def _match_commits(before: Sequence[Run], after: Sequence[Run]) -> list[comparison.Pair]:
     """Pair the benchmark series of two commits, and print the differences in their conditions."""
     for name, runs in (("before", before), ("after", after)):
-        print(f"{name:<6}  commit {runs[-1].origin.code}; {_where(runs[-1])}")
+        origin = runs[-1].origin
+        print(
+            f"{name:<6}  commit {origin.code}; {origin.machine}; {origin.python}; network: {origin.network}"
+        )
     pairs = comparison.match_series(before, after)
     if not pairs:
         raise RapidError("nothing to compare: the commits have no experiment, size and options in common")
@@ -222,11 +225,6 @@ def _calibrate(args: argparse.Namespace) -> int:
     print("\n".join(f"  {name:<12}{getattr(best, name):.6f}" for name in calibration.COSTS))
     print("\n".join(["", *table(["N", "RUNS", "SECONDS", "REAL", "SIMULATED", "DEVIATION"], rows)]))
     return 0
-
-
-def _where(run: Run) -> str:
-    origin = run.origin
-    return f"{origin.machine}; {origin.python}; network: {origin.network}"
 
 
 def _runs(db: Path) -> list[Run]:

@@ -94,7 +94,7 @@ class CertificateAuthority:
             .add_extension(_usage(signs=True), critical=True)
             .sign(key, hashes.SHA256())
         )
-        _write_pair(directory, CA, [certificate], key)
+        _write_pair(directory, CA, certificate, key)
         return cls(directory, certificate, key)
 
     def certify(self, label: str, names: Iterable[x509.GeneralName], days: int) -> IssuedCertificate:
@@ -121,7 +121,7 @@ class CertificateAuthority:
         )
         # the prefix keeps a host from replacing the authority's own files
         stem = f"member-{label.replace(':', '_')}"
-        paths = _write_pair(self._directory, stem, [certificate], key)
+        paths = _write_pair(self._directory, stem, certificate, key)
         return IssuedCertificate(self._directory / f"{CA}.pem", *paths, until)
 
 
@@ -176,12 +176,12 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
 
 
 def _write_pair(
-    directory: Path, stem: str, chain: Iterable[x509.Certificate], key: ec.EllipticCurvePrivateKey
+    directory: Path, stem: str, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey
 ) -> tuple[Path, Path]:
     certificate_path, key_path = directory / f"{stem}.pem", directory / f"{stem}.key"
     secret = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     _write(key_path, secret, mode=0o600)
-    _write(certificate_path, b"".join(item.public_bytes(Encoding.PEM) for item in chain), mode=0o644)
+    _write(certificate_path, certificate.public_bytes(Encoding.PEM), mode=0o644)
     return certificate_path, key_path
 
 

@@ -55,7 +55,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
     """Add the studies as subcommands. ``args.study`` is the name of the chosen one, or None."""
     inner = parser.add_subparsers(dest="study", metavar="STUDY", title="studies, in place of random worlds")
     for name, command in COMMANDS.items():
-        study = inner.add_parser(name, help=command.what, description=_sentence(command.what))
+        sentence = f"{command.what[0].upper()}{command.what[1:]}."
+        study = inner.add_parser(name, help=command.what, description=sentence)
         command.options(study)
         _add_parameter(study, "--seed", 1, "N", "random seed")
         add = study.add_argument
@@ -297,10 +298,6 @@ def _as_json(study: Any, rows: list[Any]) -> str:
     found = [asdict(row) | ({"rate": row.rate} if isinstance(row, Conflicts) else {}) for row in rows]
     fitted = {"exponents": exponents(rows)} if isinstance(study, GrowthStudy) else {}
     return json.dumps({"parameters": asked, "rows": found} | fitted)
-
-
-def _sentence(what: str) -> str:
-    return f"{what[0].upper()}{what[1:]}."
 
 
 COMMANDS = {

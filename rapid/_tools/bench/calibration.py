@@ -144,12 +144,9 @@ class Calibration:
         """Return the mean figures of the simulated clusters, in the order of the measured ones."""
         # the largest first, so that the workers finish together
         cases = [case for cluster in reversed(self._clusters) for case in cluster.cases()]
-        figures = self._workers.map(simulated, cases, [processors] * len(cases))
-        found: dict[int, list[Figures]] = {}
-        for case, one in zip(cases, figures, strict=True):
-            found.setdefault(case.nodes, []).append(one)
+        found = dict(zip(cases, self._workers.map(simulated, cases, [processors] * len(cases)), strict=True))
         return [
-            {name: fmean(one[name] for one in found[cluster.nodes]) for name in WEIGHTS}
+            {name: fmean(found[case][name] for case in cluster.cases()) for name in WEIGHTS}
             for cluster in self._clusters
         ]
 

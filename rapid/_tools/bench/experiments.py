@@ -126,14 +126,16 @@ def _form_first(phase: Steps) -> Steps:
     return run
 
 
-def _chain(names: Sequence[str]) -> Steps:
-    """Return an experiment that runs the named experiments one after another on the same cluster."""
+def _chain(sequence: str, what: str) -> Experiment:
+    """Return an experiment that runs the phases of a sequence on one cluster, and has all their options."""
+    names = SEQUENCES[sequence]
 
     async def run(trial: Trial, options: Options) -> None:
         for name in names:
             await _PHASES[name](trial, options)
 
-    return run
+    options = dict.fromkeys(option for name in names for option in EXPERIMENTS[name].options)
+    return Experiment(what, run, tuple(options))
 
 
 _PHASES = {
@@ -178,19 +180,11 @@ EXPERIMENTS = {
         name: Experiment(f"every link loses {percent} %", noise(percent), ("settle", "fault"), True)
         for name, percent in NOISE.items()
     },
-    "bootstrap-crash": Experiment(
-        "bootstrap and crash on one cluster", _chain(SEQUENCES["bootstrap-crash"]), ("settle", "fraction")
-    ),
-    "lifecycle": Experiment(
-        "bootstrap, idle and crash on one cluster",
-        _chain(SEQUENCES["lifecycle"]),
-        ("settle", "window", "fraction"),
-    ),
-    "lifecycle-long": Experiment(
-        "the same, then freeze and churn among the survivors",
-        _chain(SEQUENCES["lifecycle-long"]),
-        ("settle", "window", "fraction", "restarts"),
-    ),
+}
+EXPERIMENTS |= {
+    "bootstrap-crash": _chain("bootstrap-crash", "bootstrap and crash on one cluster"),
+    "lifecycle": _chain("lifecycle", "bootstrap, idle and crash on one cluster"),
+    "lifecycle-long": _chain("lifecycle-long", "the same, then freeze and churn among the survivors"),
 }
 ANY_LAYOUT = ("bootstrap", "crash", "freeze", "idle", "bootstrap-crash", "lifecycle")
 """The experiments in which members can share processes, and timers can be slowed."""

@@ -54,9 +54,7 @@ def noise(percent: int) -> Callable[[Trial, Mapping[str, float]], Awaitable[None
     """Drop this percentage of the packets on every link, for ``fault`` seconds."""
 
     async def run(trial: Trial, options: Mapping[str, float]) -> None:
-        await trial.form()
-        await trial.wait(options["settle"], "settling")
-        await trial.delay_fault()
+        await _form(trial, options, with_faulty=False)
         trial.drop_everywhere(percent)
         await trial.wait(options["fault"], f"{percent} % loss on all links")
         trial.measure("healed")
@@ -72,8 +70,8 @@ def noise(percent: int) -> Callable[[Trial, Mapping[str, float]], Awaitable[None
     return run
 
 
-async def _form(trial: Trial, options: Mapping[str, float]) -> None:
-    await trial.form(with_faulty=True)
+async def _form(trial: Trial, options: Mapping[str, float], *, with_faulty: bool = True) -> None:
+    await trial.form(with_faulty=with_faulty)
     await trial.wait(options["settle"], "settling")
     await trial.delay_fault()
 

@@ -44,7 +44,6 @@ class Matrix:
     simulated: Sequence[int]
     runs: int
     options: Mapping[str, float]
-    limit: float | None
     layouts: Mapping[int, Layout] = field(default_factory=dict)
     """The layout for each cluster size. Other sizes have a process for each member, and default timers."""
     predicts: bool = False

@@ -209,7 +209,7 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
         zero = find_time(run, begin)
         # the faulty member comes last, so that no other line hides it
         for process in sorted(run.members(), key=lambda process: process.role == FAULTY):
-            times, sizes = trace_sizes(process, zero, start, end, joins=experiment in ("bootstrap", COLD))
+            times, sizes = trace_sizes(process, zero, start, end, joins=experiment in START)
             color, alpha = ("C3", 1.0) if process.role == FAULTY else ("C0", max(0.08, run.nodes**-0.5))
             panel.step(times, sizes, where="post", color=color, alpha=alpha, linewidth=1.4, rasterized=True)
             panel.plot(times[1:-1], sizes[1:-1], ".", color=color, markersize=4, rasterized=True)
@@ -230,7 +230,7 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
     add_title(figure, f"{title}, N = {shown[0].nodes}")
     figure.supylabel("members in the view", fontsize="medium")
     figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
-    notes = " A process without a view yet is at 0." * (experiment in ("bootstrap", COLD))
+    notes = " A process without a view yet is at 0." * (experiment in START)
     notes += " A system with no success shows its first failed run." * any(run.outcome != OK for run in shown)
     notes += " Red: views of the faulty member." * (experiment in FAULTS)
     notes += " The second dotted line marks the repair." * (begin == "struck")

@@ -129,10 +129,6 @@ def _title(section: Section) -> str:
     return section.qualify(", ".join(clauses))
 
 
-def _list_conditions(section: Section) -> str:
-    return f"experiment {section.conditions.experiment}; {section.conditions}"
-
-
 def _answers(found: Sequence[Section]) -> list[tuple[Section, list[str]]]:
     """Return each experiment's results with the sentences that summarize them, the bootstraps first."""
     ordered = sorted(found, key=lambda section: section.conditions.experiment not in START)
@@ -224,7 +220,7 @@ def _markdown(
             yield f"\n{METHOD}\n\n{_markdown_table(*ratios)}"
         # inside an HTML element, a backslash escapes nothing
         runs = count_runs([cell for cell in section.cells if cell.counted], lambda cell: len(cell.counted))
-        conditions = _escape_line(f"{_list_conditions(section)}; {runs}")
+        conditions = _escape_line(f"experiment {section.conditions.experiment}; {section.conditions}; {runs}")
         yield f"\n<details><summary>Conditions</summary>{conditions}.</details>"
         if failures := problems(section):
             yield ""

@@ -161,10 +161,10 @@ class TestWithoutRights:
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
     ) -> None:
         monkeypatch.setattr(testbed, "obstacle", lambda: "only root may make network namespaces")
-        asked = Matrix(["loss-out"], [named("rapid")], [5], [], 1, {"settle": 0.0, "fault": 1.0}, 10.0)
+        asked = Matrix(["loss-out"], [named("rapid")], [5], [], 1, {"settle": 0.0, "fault": 1.0})
         with Store(tmp_path / "db") as store:
             local = testbed.LocalTestbed(ORIGIN, {})
-            outcomes = run_plans(asked.plans(), asked.limit, local, store, store.session(ORIGIN))
+            outcomes = run_plans(asked.plans(), 10.0, local, store, store.session(ORIGIN))
         assert outcomes == {MISSING: 1}
         assert only(tmp_path / "db").problem == "no network to break: only root may make network namespaces"
         assert "loss-out of 5 rapid, run 1: missing: no network to break" in capsys.readouterr().out

@@ -84,7 +84,7 @@ def test_each_ip_packet_on_loopback_counts_once() -> None:
 
 def test_the_systems_take_turns_and_the_simulated_come_last() -> None:
     options = {"settle": 1.0, "fraction": 0.1}
-    matrix = Matrix(["crash"], [named("rapid"), named("kinship")], [5, 9], [100], 2, options, 60.0)
+    matrix = Matrix(["crash"], [named("rapid"), named("kinship")], [5, 9], [100], 2, options)
     runs = [(plan.system, plan.nodes, plan.number) for plan in matrix.plans()]
     assert runs == [
         ("rapid", 5, 1),

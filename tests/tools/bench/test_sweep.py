@@ -29,9 +29,7 @@ def variants(*axes):
 
 def plans(experiment="bootstrap", peers=("rapid",), sizes=(9,), simulated=(), runs=1, options=None, **more):
     given = {"fraction": 0.1} | (options or {})
-    return list(
-        Matrix([experiment], list(map(named, peers)), sizes, simulated, runs, given, None, **more).plans()
-    )
+    return list(Matrix([experiment], list(map(named, peers)), sizes, simulated, runs, given, **more).plans())
 
 
 def run(store, planned):
