@@ -16,7 +16,9 @@ from rapid._tools.agent.printable import printable
 from rapid._tools.agent.recorder import Recorder
 from rapid._tools.agent.reports import Report, as_listening, now
 from rapid._tools.agent.signals import call_at, end_soon, ending_signals
+from rapid.detection.alert import Alert
 from rapid.errors import WITHOUT_SSL, LeaveTimeout, SettingsError, StateError
+from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 
 Print = Callable[[Report], None]
@@ -57,6 +59,11 @@ class AgentService(MemberControl):
         :meth:`rapid.Cluster.start`, and :class:`BindError` when the admin endpoint cannot listen.
         """
         loop = asyncio.get_running_loop()
+
+        def forward_alert(about: Configuration, alert: Alert) -> None:
+            """Pass an alert from the library's thread to the event loop of the agent."""
+            loop.call_soon_threadsafe(self._recorder.alerted, about, alert)
+
         async with AsyncExitStack() as stack:
             if self._serve_admin is not None:
                 at = await stack.enter_async_context(self._serve_admin())
@@ -66,8 +73,7 @@ class AgentService(MemberControl):
                 feed.conditions.admin_url = (
                     f"http://{loopback}:{at.port}/" if is_wildcard(at.host) else f"http://{at}/"
                 )
-                # alerts arrive on the library's thread
-                feed.journal.listeners.append(partial(loop.call_soon_threadsafe, self._recorder.alerted))
+                feed.journal.listeners.append(forward_alert)
             # the streams must end before the server waits for them
             stack.callback(self._events.close)
             following = asyncio.create_task(self._report_events(released))
