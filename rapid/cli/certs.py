@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from rapid.cli import fail
+from rapid.cli.failure import fail
 
 DAYS_LIMIT = 825
 

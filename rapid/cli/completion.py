@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from rapid.cli import fail
+from rapid.cli.failure import fail
 
 SHELLS = ("bash", "zsh", "tcsh")
 

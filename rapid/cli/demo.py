@@ -21,9 +21,9 @@ from rapid._tools.bench import capacity, peers
 from rapid._tools.bench.deployment import AT_ONCE
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.machine import read_machine
-from rapid.cli import fail
 from rapid.cli.agreement import summary
 from rapid.cli.display import Display, display_for
+from rapid.cli.failure import fail
 from rapid.errors import RapidError
 from rapid.proto.values import MEMBERS_LIMIT
 

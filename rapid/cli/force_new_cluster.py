@@ -5,7 +5,8 @@ from __future__ import annotations
 import argparse
 import sys
 
-from rapid.cli import fail, members, remote
+from rapid.cli import members, remote
+from rapid.cli.failure import fail
 
 COMMAND = "force-new-cluster"
 WARNING = (

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from rapid._member.parsing import decode, normalize_address, parse_address_lines
 from rapid._tools.agent.printable import printable
-from rapid.cli import fail
+from rapid.cli.failure import fail
 from rapid.errors import EndpointError, RapidError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.expander import Expansion, drawing, expansion

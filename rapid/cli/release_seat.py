@@ -6,7 +6,8 @@ import argparse
 
 from rapid._member.parsing import parse_address
 from rapid._tools.agent.printable import printable
-from rapid.cli import fail, remote
+from rapid.cli import remote
+from rapid.cli.failure import fail
 from rapid.errors import EndpointError
 
 

@@ -15,7 +15,7 @@ from urllib.parse import quote
 
 from rapid._member.parsing import trim
 from rapid._tools.agent.address import ADMIN, admin_url
-from rapid.cli import fail
+from rapid.cli.failure import fail
 from rapid.errors import WITHOUT_SSL, EndpointError, RapidError
 from rapid.overlay.member import Endpoint
 

@@ -6,7 +6,8 @@ import argparse
 
 from rapid._tools.agent.printable import printable
 from rapid._tools.agent.table import table
-from rapid.cli import fail, remote
+from rapid.cli import remote
+from rapid.cli.failure import fail
 
 DONE = {
     "reset": "{name} is reset, and continues with its next tick",

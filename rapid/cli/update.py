@@ -6,7 +6,8 @@ import argparse
 
 from rapid._tools.agent.metadata import without_marks
 from rapid._tools.agent.printable import pair, printable
-from rapid.cli import fail, remote
+from rapid.cli import remote
+from rapid.cli.failure import fail
 from rapid.cli.pairs import metadata_of
 from rapid.errors import MetadataError
 
