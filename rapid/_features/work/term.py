@@ -170,7 +170,7 @@ class Term(Generic[Key]):
             self._guard = Guard(self.lease, self, cancel_tasks=self.block.job.cancel_tasks)
         guard = self._guarded[task] = self._guard
         watch = guard.enter(task)
-        self.block.loop.call_soon(guard.review_first_step)
+        self.block.loop.call_soon(guard.review_first_step, task)
         try:
             if not self.lease.valid:
                 await asyncio.sleep(0)  # the guard cancels the next step

@@ -311,6 +311,26 @@ def test_a_handler_that_finishes_without_its_lease_gives_no_response():
 
 
 @virtual
+async def test_a_pause_just_after_a_handler_has_finished_is_no_overrun(network):
+    runs = []
+
+    async def run(shard, token):
+        runs.append(token)
+        await forever()
+
+    async def handle(shard, payload, token):
+        network.suspend(member)  # from the end of this step on
+        return b"done"
+
+    member = await network.add()
+    async with rapid.shards(member, 1, run, handle=handle) as block:
+        asyncio.get_running_loop().call_later(30, network.resume, member)
+        assert await block.call(0, b"", timeout=60) == b"done"
+        await network.until(lambda: len(runs) == 2, timeout=60)
+    assert not member.stats["exclusive_overruns"]
+
+
+@virtual
 async def test_work_that_swallows_a_lapse_makes_way_for_its_restart(network):
     """The lease is renewed before it ends, so only the restart says that the first run must end."""
     runs = []
