@@ -36,7 +36,6 @@ _HIDDEN = {
     *(f"{owner}.{name}" for owner, names in _HIDDEN_MEMBERS.items() for name in names.split()),
     "rapid.durations.require_seconds",
     "rapid.durations.to_seconds",
-    "rapid.simulation.state_size",
     "rapid.integrations.grpc_channel.Call",
     "rapid.integrations.health.problems",
 }
