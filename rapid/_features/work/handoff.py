@@ -32,7 +32,7 @@ class HandOff(Generic[Key]):
         """Hand off one item. Its running calls must finish by the deadline; ``drain`` has its own time."""
         job = self._block.job
         if term.started and term.restored:
-            if not await self._finish_calls(term, deadline, hurries=job.hurries_calls):
+            if not await self._finish_calls(term, deadline, hurries=job.hurries_exit):
                 self._reporter.drain_cut(term.item, timed_out=clock() >= deadline, calls=True)
                 term.cancel(term.calls)
             if term.started and job.drain is not None and (job.handle is not None or not term.returned):
@@ -115,7 +115,12 @@ class HandOff(Generic[Key]):
         def has_lease() -> bool:
             return term.lease.remaining > block.margin
 
-        await block.changed.until(lambda: has_lease() or block.is_cut_off, loss.limit)
+        while not (has_lease() or block.is_cut_off):
+            # a late renewal is worth the wait, but blocked work may need an operator
+            is_hopeless = block.job.hurries_exit and block.services.is_work_blocked
+            if (left := min(loss.limit, block.exit_deadline if is_hopeless else inf) - clock()) <= 0:
+                break
+            await block.changed.wait(left)
         if not has_lease() or not await self._wait(term, [term.spawn(call())], inf):
             term.interrupt()
             self._reporter.state_lost(term.item, "the lease or handoff_timeout expired before save finished")

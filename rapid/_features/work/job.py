@@ -39,8 +39,8 @@ class Job(Generic[Key]):
     lease: float
     handoff_timeout: float
     successor_timeout: float | None
-    hurries_calls: bool = False
-    """Whether an exit gives the last calls only their share of ``stop_timeout``."""
+    hurries_exit: bool = False
+    """Whether an exit waits for the last calls, and for blocked work, only within ``stop_timeout``."""
     cancel_tasks: bool
     retry: float | None
     move_after: int | None

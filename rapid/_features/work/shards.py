@@ -127,7 +127,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             lease=lease,
             handoff_timeout=choose_handoff_timeout(handoff_timeout, lease),
             successor_timeout=to_seconds("successor_timeout", successor_timeout),
-            hurries_calls=handoff_timeout is None,
+            hurries_exit=handoff_timeout is None,
             cancel_tasks=cancel_tasks,
             retry=to_seconds("retry", retry),
             move_after=move_after,

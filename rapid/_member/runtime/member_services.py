@@ -65,6 +65,10 @@ class MemberServices:
         return self._feed.closed
 
     @property
+    def is_work_blocked(self) -> bool:
+        return self._feed.conditions.blocked is not None
+
+    @property
     def is_mine(self) -> bool:
         return os.getpid() == self._pid
 

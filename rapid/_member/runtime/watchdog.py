@@ -363,6 +363,8 @@ class Watchdog:
         return {at: outage for at, outage in outages.items() if view is not None and at in view}
 
     def _check_work(self) -> None:
+        if self.feed.departs:
+            return  # the last hand-offs still need to know whether a lease can come
         was_warming_up, self.lease.is_warming_up = self.lease.is_warming_up, False
         if self.lease.is_wanted and self.feed.status.state is MemberState.HEALTHY:
             self._could_work_since = min(self._could_work_since, clock())

@@ -247,6 +247,74 @@ def test_the_wait_for_a_successor_is_part_of_the_budget(tmp_path, reason, lease)
     virtual(main)
 
 
+async def block_by_foreign_seeds(network):
+    seeds = [Replica(network, "ss") for _ in range(3)]
+    stopping, staying = seeds[-1], Replica(network, "ss")
+    await asyncio.gather(*(one.start(*seeds) for one in (*seeds, staying)))
+    stopping.mark()
+    for one in seeds[:2]:
+        await one.stop()
+        await network.add(one.address, cluster_name="new", bootstrap_expect=1, seeds=[])
+    return stopping, None
+
+
+async def block_by_a_witness(network, **options):
+    async def look_up():
+        if outage.is_set():
+            raise OSError("the platform does not answer")
+        return [one.address for one in replicas]
+
+    outage, witness = asyncio.Event(), rapid.discovery.witness(look_up, wait=14)
+    replicas = [Replica(network, "ss", seeds=witness, bootstrap_expect=None, **options) for _ in range(3)]
+    await asyncio.gather(*(one.start() for one in replicas))
+    await network.until(lambda: sum(len(one.states) for one in replicas) == 2 * SHARDS)
+    outage.set()
+    return replicas[0], outage.clear
+
+
+@pytest.mark.parametrize("way", ["exit", "leave"])
+@pytest.mark.parametrize("block", [block_by_foreign_seeds, block_by_a_witness])
+def test_a_member_whose_work_is_blocked_waits_for_a_lease_only_within_the_budget(block, way):
+    async def main(network):
+        stopping, _ = await block(network)
+        await network.until(lambda: stopping.cluster.status.work_blocked and not stopping.cluster.lease.valid)
+        began = network.now
+        await (
+            stopping.stop() if way == "exit" else network.spawn(stopping.address, stopping.cluster.leave())
+        )
+        assert network.now - began < 8
+        assert LOST in network.timeline()
+
+    virtual(main)
+
+
+def test_a_handoff_timeout_of_the_program_outlasts_blocked_work():
+    async def main(network):
+        stopping, unblock = await block_by_a_witness(network, options={"handoff_timeout": 40})
+        await network.until(lambda: stopping.cluster.status.work_blocked and not stopping.cluster.lease.valid)
+        assert stopping.mark()
+        unblock()
+        assert await stopping.stop() > 8
+        assert not stopping.states
+        assert LOST not in network.timeline()
+
+    virtual(main)
+
+
+def test_state_is_worth_a_wait_beyond_the_budget_for_a_late_renewal():
+    async def main(network):
+        staying, stopping = await start_two(network, "s", settings=Settings(stop_timeout=1))
+        items = stopping.mark()
+        network.suspend(staying.cluster)
+        await network.until(lambda: not stopping.cluster.lease.valid)
+        asyncio.get_running_loop().call_later(2, network.resume, staying.cluster)
+        assert await stopping.stop() > 2
+        await asyncio.sleep(5)
+        assert staying.has(items)
+
+    virtual(main)
+
+
 def test_the_last_server_keeps_the_budget_although_no_client_confirms_its_leave():
     async def main(network):
         last = await Replica(network, "mmm").start()
