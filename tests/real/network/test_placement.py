@@ -70,17 +70,18 @@ def test_only_the_shards_of_a_killed_leader_move(rights, tmp_path, monkeypatch):
     with Network(MEMBERS) as network, ExitStack() as stack:
         shared = stack.enter_context((tmp_path / "output").open("a"))
         output = Output(stack.enter_context((tmp_path / "output").open()))
-        members = {}
+        members, seeds = {}, [f"{host.address}:7400" for host in network.hosts[:3]]
         for host in network.hosts:
             listen, folder = f"{host.address}:7400", tmp_path / str(host.address)
             folder.mkdir()
             (folder / "recipe.py").write_text(RECIPE)
             # isolated mode, since PYTHONUNBUFFERED would split each line into two writes
-            command = host.command(sys.executable, "-I", "-c", WITH_LOG, listen, *list(members)[:1])
+            command = host.command(sys.executable, "-I", "-c", WITH_LOG, listen, *seeds)
             process = members[listen] = subprocess.Popen(command, cwd=folder, stdout=shared, stderr=shared)
             stack.enter_context(process)
             stack.callback(process.kill)
-            output.wait(lambda: len(output.counts()) == len(members), 60)
+            if len(members) > 1:  # a majority of the seeds founds the cluster
+                output.wait(lambda: len(output.counts()) == len(members), 60)
         output.wait(lambda: list(output.counts().values()) == [SHARDS // MEMBERS] * MEMBERS, 60)
         leader, starts = output.leader, output.starts.copy()
         orphans = {shard for shard, (_, member) in output.terms.items() if member == leader}
