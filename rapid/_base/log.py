@@ -122,6 +122,18 @@ class Log:
             self._thread.call(emit)
 
 
+class BoundLog:
+    """Logs events that all begin with the same fields. ``bind`` returns a copy with further fields."""
+
+    def __init__(self, **fields: Any) -> None:
+        # a partial has no frame, so a record still names the line of the caller
+        self.debug: Callable[..., None] = partial(log.debug, **fields)
+        self.info: Callable[..., None] = partial(log.info, **fields)
+        self.warning: Callable[..., None] = partial(log.warning, **fields)
+        self.report: Callable[..., None] = partial(log.report, **fields)
+        self.bind: Callable[..., BoundLog] = partial(BoundLog, **fields)
+
+
 def _report_dropped(log: Log, records: int) -> None:
     log.warning(DROPPED, records=records)
 

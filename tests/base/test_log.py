@@ -18,7 +18,7 @@ import pytest
 import structlog
 from structlog.testing import capture_logs
 
-from rapid._base.log import DROPPED, LOGGER, Log
+from rapid._base.log import DROPPED, LOGGER, BoundLog, Log
 from rapid._base.log_thread import LIMIT
 from rapid.overlay.member import NodeId
 
@@ -44,6 +44,15 @@ def handled() -> Iterator[list[logging.LogRecord]]:
     LOGGER.addHandler(handler)
     yield records
     LOGGER.removeHandler(handler)
+
+
+@pytest.mark.usefixtures("unconfigured")
+def test_a_bound_log_puts_its_fields_first_and_names_the_caller(handled: list[logging.LogRecord]) -> None:
+    bound = BoundLog(a=1)
+    bound.bind(b=2).warning("extended", c=3)
+    bound.report(logging.WARNING, "unchanged")
+    assert [record.getMessage() for record in handled] == ["extended a=1 b=2 c=3", "unchanged a=1"]
+    assert {record.pathname for record in handled} == {__file__}
 
 
 @pytest.mark.usefixtures("unconfigured")

@@ -41,6 +41,26 @@ def test_nobody_makes_a_logger_but_the_one() -> None:
     assert {name: made for name, made in found.items() if made} == {"_base/log.py": ['"rapid"']}
 
 
+def test_the_scan_adds_the_fields_of_a_bound_log(tmp_path: Path) -> None:
+    (tmp_path / "a.py").write_text(
+        "from rapid._base.log import BoundLog\n"
+        "class A:\n"
+        "    def __init__(self):\n"
+        "        self._log = BoundLog(a=1)\n"
+        "    def f(self):\n"
+        '        self._log.info("kept", b=2)\n'
+        "        more = self._about(3).bind(d=4)\n"
+        '        more.report(WARNING, "extended")\n'
+        '        self.other.info("no event")\n'
+        "    def _about(self, c):\n"
+        "        return self._log.bind(c=c)\n"
+    )
+    assert logged_by(tmp_path) == {
+        Logged("kept", "info", ("a", "b")),
+        Logged("extended", "warning", ("a", "c", "d")),
+    }
+
+
 def test_the_scan_finds_what_it_is_to_find(tmp_path: Path) -> None:
     (tmp_path / "a.py").write_text(
         'KNOWN = "it is known"\n'

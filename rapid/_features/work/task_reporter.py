@@ -6,7 +6,7 @@ from logging import WARNING
 from math import inf
 from typing import TYPE_CHECKING
 
-from rapid._base.log import log
+from rapid._base.log import BoundLog
 from rapid._features.work.steps import Task, find_position
 
 if TYPE_CHECKING:
@@ -35,12 +35,9 @@ class TaskReporter:
         self._services.count("exclusive_stray_tasks")
         if not self._has_strays:
             self._has_strays = True
-            log.report(
+            self._about(item, task).report(
                 WARNING,
                 "a task outlives the exclusive work that created it, and runs without a lease",
-                block=self._block,
-                item=str(item),
-                task=repr(task),
                 created_at=created_at,
                 remedy=f"await the task, or pass cancel_tasks=True; {PROCESS_WIDE}",
             )
@@ -49,12 +46,9 @@ class TaskReporter:
         """Warn, once for each line that starts them, of tasks that are cancelled because their work ends."""
         if created_at not in self._cancelled_from:
             self._cancelled_from.add(created_at)
-            log.report(
+            self._about(item, task).report(
                 WARNING,
                 "a task is cancelled with the shard or singleton that started it",
-                block=self._block,
-                item=str(item),
-                task=repr(task),
                 created_at=created_at,
                 remedy=f"end the work's own tasks in a TaskGroup or in `finally`; {PROCESS_WIDE}",
             )
@@ -65,12 +59,9 @@ class TaskReporter:
         position, now = find_position(task), task.get_loop().time()
         if now >= self._survived_at.get(position, -inf) + SURVIVOR_INTERVAL:
             self._survived_at[position] = now
-            log.report(
+            self._about(item, task).report(
                 WARNING,
                 "a cancelled task of exclusive work has not ended in time",
-                block=self._block,
-                item=str(item),
-                task=repr(task),
                 created_at=created_at,
                 waits_at=position,
                 seconds=round(seconds, 3),
@@ -79,12 +70,9 @@ class TaskReporter:
 
     def delayed(self, item: object, task: Task, seconds: float, remedy: str) -> None:
         """Warn that the clean-up of a cancelled task delays the release of a lock."""
-        log.report(
+        self._about(item, task).report(
             WARNING,
             "the clean-up of a cancelled task delays the release of a lock",
-            block=self._block,
-            item=str(item),
-            task=repr(task),
             waits_at=find_position(task),
             seconds=round(seconds, 3),
             remedy=remedy,
@@ -94,12 +82,12 @@ class TaskReporter:
         """Warn, once, that ``cancel_tasks`` cancelled a task that was created after its work had ended."""
         if not self._has_late_tasks:
             self._has_late_tasks = True
-            log.report(
+            self._about(item, task).report(
                 WARNING,
                 "a task was created after its exclusive work had ended, and is cancelled",
-                block=self._block,
-                item=str(item),
-                task=repr(task),
                 created_at=created_at,
                 remedy=f"stop the work's timers, schedulers and servers in `finally`; {PROCESS_WIDE}",
             )
+
+    def _about(self, item: object, task: Task) -> BoundLog:
+        return BoundLog(block=self._block, item=str(item), task=repr(task))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 
-from rapid._base.log import log
+from rapid._base.log import BoundLog, log
 from rapid._member.runtime.causes import FASTER_DISK, explain_join
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, is_durable
@@ -51,6 +51,7 @@ CLUSTERS_REMEDY = (
     "give all members the same seeds and cluster_name, and restart those of the wrong cluster without their"
     " state files; if another service has taken a seed's address, remove that address from the seeds"
 )
+OUTRANKED = "another cluster outranks this one, which does no exclusive work"
 NOT_MERGED = "another cluster has not let this member in, which stays in its own"
 LEFT_BEHIND = "this member has lost its quorum, and other processes have formed a cluster without it"
 LEFT_BEHIND_REMEDY = (
@@ -70,8 +71,9 @@ class Lifecycle:
         self._remedy = QUORUM_REMEDY if witness_wait is None else WITNESS_REMEDY.format(wait=witness_wait)
         self._rival_reason = SECOND_CLUSTER if witness_wait is None else WITNESSED_CLUSTER
         self._rival_remedy = CLUSTERS_REMEDY if witness_wait is None else WITNESSED_CLUSTER_REMEDY
-        self._local = ""
-        """This member's endpoint, which tells the members of one process apart."""
+        self._log = BoundLog(local="")
+        """Adds this member's endpoint, which tells the members of one process apart."""
+        self._has_listened = False
         self._view: View | None = None
         self._is_member = False
         self._has_quorum = True
@@ -85,8 +87,9 @@ class Lifecycle:
 
     def listening(self, local: Endpoint, node_id: object) -> None:
         """Log that the port is bound."""
-        self._local = str(local)
-        log.debug("listening", local=self._local, node_id=str(node_id))
+        self._log = BoundLog(local=str(local))
+        self._has_listened = True
+        self._log.debug("listening", node_id=str(node_id))
 
     def view_changed(self, change: ViewChange | ViewGap) -> None:
         """Log a new view, given the change that notifies the application of it."""
@@ -95,52 +98,26 @@ class Lifecycle:
         if not log.is_enabled_for(logging.INFO):
             return
         view = change.view
-        if not was_member:
-            log.info(
-                "joined",
-                local=self._local,
-                cluster_id=view.cluster_id,
-                version=view.version,
-                size=view.size,
-                rejoined=before is not None,
-            )
-        elif before is not None and before.cluster_id != view.cluster_id:
-            log.info(
-                "now in another cluster",
-                local=self._local,
-                cluster_id=view.cluster_id,
-                version=view.version,
-                size=view.size,
-                previous=before.cluster_id,
-            )
+        view_log = self._log.bind(cluster_id=view.cluster_id, version=view.version, size=view.size)
+        if before is None or not was_member:
+            view_log.info("joined", rejoined=before is not None)
+        elif before.cluster_id != view.cluster_id:
+            view_log.info("now in another cluster", previous=before.cluster_id)
         elif isinstance(change, ViewGap):
-            assert before is not None, "a member has had a view"
             changed = view.since(before)
-            log.info(
+            view_log.info(
                 "views skipped",
-                local=self._local,
-                cluster_id=view.cluster_id,
-                version=view.version,
-                size=view.size,
                 skipped=change.skipped,
                 joined=_named(sorted(member.endpoint for member in changed.joined)),
                 removed=_named(removal.endpoint for removal in changed.removed),
                 updated=_named(sorted(member.endpoint for member in changed.updated)),
             )
-        elif (
-            before is not None
-            and view.agreed_values != before.agreed_values
-            and view.members == before.members
-        ):
-            log.debug("agreed values changed", local=self._local, version=view.version)
+        elif view.agreed_values != before.agreed_values and view.members == before.members:
+            self._log.debug("agreed values changed", version=view.version)
         else:
             failed = [gone for gone in change.removed if not gone.left]
-            log.info(
+            view_log.info(
                 "view changed",
-                local=self._local,
-                cluster_id=view.cluster_id,
-                version=view.version,
-                size=view.size,
                 joined=_named(member.endpoint for member in change.joined),
                 left=_named(gone.endpoint for gone in change.removed if gone.left),
                 failed=_named(gone.endpoint for gone in failed),
@@ -150,9 +127,8 @@ class Lifecycle:
 
     def health_checks_differ(self, observers: Iterable[Endpoint], *, has_one: bool) -> None:
         """Log that these observers lack the health check that this member has, or the reverse."""
-        log.warning(
+        self._log.warning(
             "only some members have a health check",
-            local=self._local,
             differing=_named(observers),
             reason=f"this member has {'a' if has_one else 'no'} health_check, unlike these observers",
             consequence="an unhealthy member may stay in the view",
@@ -164,24 +140,22 @@ class Lifecycle:
         before, self._seats = self._seats, [seat.endpoint for seat in configuration.seats]
         for seat in self._seats:
             if seat not in before:
-                log.warning(
+                self._log.warning(
                     "a stopped voter keeps its seat, and counts for the quorum",
-                    local=self._local,
                     endpoint=str(seat),
                     remedy="start it again, or release the seat if it will not return",
                 )
         for seat in before:
             if configuration.participant(seat) is None:  # otherwise it is still seated, or has returned
-                log.warning("a stopped voter's seat was released", local=self._local, endpoint=str(seat))
+                self._log.warning("a stopped voter's seat was released", endpoint=str(seat))
 
     def still_joining(self, seconds: float, reason: str) -> None:
         """Report, at most once, that the first join is taking long."""
         if not self._has_reported_join:
             self._has_reported_join = True
-            log.report(
+            self._log.report(
                 logging.WARNING,
                 "joining takes long",
-                local=self._local,
                 seconds=round(seconds, 1),
                 reason=reason,
                 rejoining=False,
@@ -192,10 +166,9 @@ class Lifecycle:
         if not self._has_reported_quorum and self._view is not None:
             self._has_reported_quorum = True
             remedy = FASTER_DISK if Cause.SLOW_DISK in get_causes(cause) else self._remedy
-            log.report(
+            self._log.report(
                 logging.WARNING,
                 "quorum lost",
-                local=self._local,
                 version=self._view.version,
                 size=self._size,
                 reason=cause.removesuffix(f"; {remedy}"),
@@ -205,21 +178,20 @@ class Lifecycle:
 
     def no_founder(self, problem: str) -> None:
         """Report why no new cluster can be founded in place of this member's, which has lost its voters."""
-        log.report(logging.WARNING, "no new cluster can be founded", local=self._local, reason=problem)
+        self._log.report(logging.WARNING, "no new cluster can be founded", reason=problem)
 
     def reachability_changed(self, lost: Mapping[Endpoint, str], regained: Sequence[Endpoint]) -> None:
         """Log the members that have become unreachable, with the errors, and those that no longer are."""
         for peer, reason in lost.items():
-            log.warning("a member cannot be reached", local=self._local, peer=str(peer), reason=reason)
+            self._log.warning("a member cannot be reached", peer=str(peer), reason=reason)
         for peer in regained:
-            log.info("a member is no longer unreachable", local=self._local, peer=str(peer))
+            self._log.info("a member is no longer unreachable", peer=str(peer))
 
     def tls_differs(self, peer: Endpoint, reason: str) -> None:
         """Report a running peer whose secret or TLS configuration does not match this member's."""
-        log.report(
+        self._log.report(
             logging.WARNING,
             "the secret or TLS of a peer differs",
-            local=self._local,
             peer=str(peer),
             reason=reason,
             consequence="the two members cannot be in one cluster, and each may run the same exclusive work",
@@ -228,11 +200,11 @@ class Lifecycle:
     def work_blocked(self, reason: str | None, *, is_expected: bool = False) -> None:
         """Log why a healthy member's exclusive work is blocked or, with None, that it no longer is."""
         if reason is None:
-            log.info("this member's work is no longer blocked", local=self._local)
+            self._log.info("this member's work is no longer blocked")
         elif is_expected:
-            log.warning("this member's work is blocked", local=self._local, reason=reason)
+            self._log.warning("this member's work is blocked", reason=reason)
         else:
-            log.report(logging.WARNING, "this member's work is blocked", local=self._local, reason=reason)
+            self._log.report(logging.WARNING, "this member's work is blocked", reason=reason)
 
     def happened(self, event: Event, seed_errors: Mapping[str, str], cause: str = "") -> None:
         """Log an event of the node other than a new view.
@@ -244,18 +216,16 @@ class Lifecycle:
             case JoinDelayed(waited, reason, rejoining=False) if not self._has_reported_join:
                 self.still_joining(waited, explain_join(reason, seed_errors))
             case JoinDelayed(waited, reason, rejoining):
-                log.warning(
+                self._log.warning(
                     "joining takes long",
-                    local=self._local,
                     seconds=round(waited, 1),
                     reason=explain_join(reason, seed_errors),
                     rejoining=rejoining,
                 )
             case JoinFailed(reason) if self._view is not None:
-                log.report(
+                self._log.report(
                     logging.WARNING,
                     "the member could not join again and is closed",
-                    local=self._local,
                     reason=explain_join(reason, seed_errors),
                 )
             case Evicted():
@@ -264,19 +234,18 @@ class Lifecycle:
                 self._quorum_lost(event, cause)
             case QuorumRestored(version):
                 self._has_quorum, self._has_reported_quorum = True, False
-                log.info("quorum restored", local=self._local, version=version, size=self._size)
+                self._log.info("quorum restored", version=version, size=self._size)
             case Left() | LeaveDelayed():
                 self._leaving(event)
             case VotersDropped(cluster_id, voters):
-                log.report(
+                self._log.report(
                     logging.WARNING,
                     "continuing without the voters that the witness has dropped",
-                    local=self._local,
                     cluster_id=cluster_id,
                     voters=_named(voters),
                 )
             case VotersMissing(voters, needed) if voters and not self.is_leaving:
-                log.warning("waiting for voters", local=self._local, voters=_named(voters), needed=needed)
+                self._log.warning("waiting for voters", voters=_named(voters), needed=needed)
             case FoundedBesideSilentSeeds() | OtherNameFound() | Outranked(events.FOREIGN_CLUSTER):
                 self._possible_split(event)
             case OtherClusterFound() | MergeFailed() | Outranked() | NetworkQuality():
@@ -284,35 +253,31 @@ class Lifecycle:
 
     def ended(self, error: BaseException | None) -> None:
         """Log that the member has ended and its port is free. Its error was logged where it occurred."""
-        if not self._local:
+        if not self._has_listened:
             # it never listened, and the caller of bind() has received the error
             return
         if self._is_member and error is None:
-            log.info("closed without leaving", local=self._local)
+            self._log.info("closed without leaving")
         else:
-            log.debug("closed", local=self._local)
+            self._log.debug("closed")
         self._is_member = False
 
     def _possible_split(self, event: FoundedBesideSilentSeeds | OtherNameFound | Outranked) -> None:
         match event:
             case FoundedBesideSilentSeeds(seeds):
-                log.report(
+                self._log.report(
                     logging.WARNING,
                     "founded beside silent seeds",
-                    local=self._local,
                     seeds=_named(seeds),
                     reason="another cluster may exist there, and run the same exclusive work",
                     remedy="none if they are down; otherwise repair the network, and raise bootstrap_expect",
                 )
             case Outranked():
-                log.report(
-                    logging.WARNING, "foreign seeds stop the work", local=self._local, reason=str(event)
-                )
+                self._log.report(logging.WARNING, "foreign seeds stop the work", reason=str(event))
             case OtherNameFound(endpoint, name):
-                log.report(
+                self._log.report(
                     logging.WARNING,
                     "a seed is shared with another cluster name",
-                    local=self._local,
                     endpoint=str(endpoint),
                     reason=f"its cluster_name is {name!r}",
                     remedy="finish the rollout of cluster_name, or else correct the seeds",
@@ -320,124 +285,82 @@ class Lifecycle:
 
     def _leaving(self, event: Left | LeaveDelayed) -> None:
         if isinstance(event, LeaveDelayed):
-            log.report(
+            self._log.report(
                 logging.WARNING,
                 "the leave takes longer, because the others may need this member's vote",
-                local=self._local,
                 voters=_named(event.silent),
                 seconds=round(event.seconds, 1),
             )
         elif self._is_member:
             self._is_member = False
-            log.info("left", local=self._local, agreed=event.agreed)
+            self._log.info("left", agreed=event.agreed)
 
     def _quorum_lost(self, event: QuorumLost, cause: str) -> None:
         self._has_quorum = False
         if self.is_leaving:
-            log.info("quorum lost", local=self._local, version=event.version, size=self._size)
+            self._log.info("quorum lost", version=event.version, size=self._size)
         elif cause and not self._has_reported_quorum:
             self.still_without_quorum(cause)
         else:
-            log.warning("quorum lost", local=self._local, version=event.version, size=self._size)
+            self._log.warning("quorum lost", version=event.version, size=self._size)
 
     def _evicted(self, event: Evicted, cause: str) -> None:
         self._is_member = False
+        eviction_log = self._log.bind(
+            cluster_id=event.cluster_id, version=event.version, rejoining=event.rejoining
+        )
         if cause:
-            log.report(
-                logging.WARNING,
-                "evicted",
-                local=self._local,
-                cluster_id=event.cluster_id,
-                version=event.version,
-                rejoining=event.rejoining,
-                reason=cause,
-            )
+            eviction_log.report(logging.WARNING, "evicted", reason=cause)
         else:  # as after each restart with a state file
-            log.warning(
-                "evicted",
-                local=self._local,
-                cluster_id=event.cluster_id,
-                version=event.version,
-                rejoining=event.rejoining,
-                reason="it was removed while it was stopped",
-            )
+            eviction_log.warning("evicted", reason="it was removed while it was stopped")
 
     def _surroundings(self, event: OtherClusterFound | MergeFailed | Outranked | NetworkQuality) -> None:
         match event:
             case NetworkQuality(degraded=True) if self._view and any(map(is_durable, self._view.voters)):
                 remedy = "run 'rapid status', because slow writes of the voters' state files look the same"
-                log.warning("the network is degraded", local=self._local, remedy=remedy)
+                self._log.warning("the network is degraded", remedy=remedy)
             case NetworkQuality(degraded=True):
-                log.warning("the network is degraded", local=self._local)
+                self._log.warning("the network is degraded")
             case NetworkQuality():
-                log.info("the network is no longer degraded", local=self._local)
+                self._log.info("the network is no longer degraded")
             case Outranked(None):
-                log.info("this cluster is no longer outranked", local=self._local)
-            case Outranked(rival, contact, recent=True):  # as after each restart of the only seed
-                log.info(
-                    "an older cluster outranks this new one",
-                    local=self._local,
-                    endpoint=str(contact),
-                    cluster_id=str(rival),
-                )
-            # a member without a quorum is about to move there, or else reports OtherClusterFound
-            case Outranked(rival, contact) if self._has_quorum and self._is_new_cluster(str(rival)):
-                log.report(
-                    logging.WARNING,
-                    "another cluster outranks this one, which does no exclusive work",
-                    local=self._local,
-                    endpoint=str(contact),
-                    cluster_id=str(rival),
-                    reason=self._rival_reason,
-                    remedy=self._rival_remedy,
-                )
-            case Outranked(rival, contact):
-                log.warning(
-                    "another cluster outranks this one, which does no exclusive work",
-                    local=self._local,
-                    endpoint=str(contact),
-                    cluster_id=str(rival),
-                )
-            case OtherClusterFound(endpoint, cluster_id, size, merging=True):
-                log.info(
-                    "merging into another cluster",
-                    local=self._local,
-                    endpoint=str(endpoint),
-                    cluster_id=str(cluster_id),
-                    size=size,
-                )
-            case OtherClusterFound(endpoint, cluster_id, size) if self._is_new_cluster(cluster_id):
-                log.report(
-                    logging.WARNING,
-                    "another cluster was found",
-                    local=self._local,
-                    endpoint=str(endpoint),
-                    cluster_id=str(cluster_id),
-                    size=size,
-                    reason=self._rival_reason if self._has_quorum else LEFT_BEHIND,
-                    remedy=self._rival_remedy if self._has_quorum else LEFT_BEHIND_REMEDY,
-                )
-            case OtherClusterFound(endpoint, cluster_id, size):
-                log.warning(
-                    "another cluster was found",
-                    local=self._local,
-                    endpoint=str(endpoint),
-                    cluster_id=str(cluster_id),
-                    size=size,
-                )
-            case MergeFailed():
-                self._merge_failed(event)
+                self._log.info("this cluster is no longer outranked")
+            case Outranked():
+                self._outranked(event)
+            case OtherClusterFound():
+                self._other_cluster_found(event)
+            case MergeFailed(endpoint, cluster_id, reason, is_obsolete=True):
+                self._about(endpoint, cluster_id).info(NOT_MERGED, reason=reason)
+            case MergeFailed(endpoint, cluster_id, reason):
+                self._about(endpoint, cluster_id).warning(NOT_MERGED, reason=reason)
 
-    def _merge_failed(self, event: MergeFailed) -> None:
-        endpoint, cluster_id = str(event.endpoint), str(event.cluster_id)
-        if event.is_obsolete:
-            log.info(
-                NOT_MERGED, local=self._local, endpoint=endpoint, cluster_id=cluster_id, reason=event.reason
+    def _outranked(self, event: Outranked) -> None:
+        rival_log = self._about(event.contact, event.rival)
+        if event.recent:  # as after each restart of the only seed
+            rival_log.info("an older cluster outranks this new one")
+        # a member without a quorum is about to move there, or else reports OtherClusterFound
+        elif self._has_quorum and self._is_new_cluster(str(event.rival)):
+            rival_log.report(logging.WARNING, OUTRANKED, reason=self._rival_reason, remedy=self._rival_remedy)
+        else:
+            rival_log.warning(OUTRANKED)
+
+    def _other_cluster_found(self, event: OtherClusterFound) -> None:
+        cluster_log = self._about(event.endpoint, event.cluster_id).bind(size=event.size)
+        if event.merging:
+            cluster_log.info("merging into another cluster")
+        elif self._is_new_cluster(event.cluster_id):
+            cluster_log.report(
+                logging.WARNING,
+                "another cluster was found",
+                reason=self._rival_reason if self._has_quorum else LEFT_BEHIND,
+                remedy=self._rival_remedy if self._has_quorum else LEFT_BEHIND_REMEDY,
             )
         else:
-            log.warning(
-                NOT_MERGED, local=self._local, endpoint=endpoint, cluster_id=cluster_id, reason=event.reason
-            )
+            cluster_log.warning("another cluster was found")
+
+    def _about(self, endpoint: Endpoint | None, cluster_id: object) -> BoundLog:
+        """Return the log for events about another cluster, which has a member at ``endpoint``."""
+        return self._log.bind(endpoint=str(endpoint), cluster_id=str(cluster_id))
 
     def _is_new_cluster(self, cluster_id: str) -> bool:
         before, self._reported_cluster = self._reported_cluster, cluster_id
