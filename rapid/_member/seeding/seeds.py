@@ -67,37 +67,31 @@ class _StaticProvider:
 
 
 @dataclass(frozen=True)
-class TimedProvider:
+class WrappedProvider:
+    """Passes each call on to ``provide``. Its subclasses tell a member how to treat the answers."""
+
+    provide: SeedProvider
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        return await self.provide()
+
+
+class TimedProvider(WrappedProvider):
     """A provider that enforces its own timeout, which replaces :func:`lookup_timeout`."""
 
-    provide: SeedProvider
 
-    async def __call__(self) -> Iterable[str | Endpoint]:
-        return await self.provide()
-
-
-@dataclass(frozen=True)
-class CurrentProvider:
+class CurrentProvider(WrappedProvider):
     """A seed provider whose answers are never cached, so that a witness lists new replicas without delay."""
 
-    provide: SeedProvider
-
-    async def __call__(self) -> Iterable[str | Endpoint]:
-        return await self.provide()
-
 
 @dataclass(frozen=True)
-class SrvProvider:
+class SrvProvider(WrappedProvider):
     """Marks a seed provider that reads DNS SRV records, so that an answer after a timeout is still used.
 
     ``look_up`` resolves the host names that the provider returns.
     """
 
-    provide: SeedProvider
     look_up: LookUp | None = None
-
-    async def __call__(self) -> Iterable[str | Endpoint]:
-        return await self.provide()
 
 
 class Reuse(NamedTuple):

@@ -202,10 +202,10 @@ async def _resolve_srv(resolver: Resolver, name: Name) -> Answer:
                 searched.append(name.derelativize(domain))
         has_enough_dots = len(name) > (1 if resolver.ndots is None else resolver.ndots)
         candidates = candidates + searched if has_enough_dots else searched + candidates
-    errors: list[Exception] = []
+    errors: dict[Name, Exception] = {}
     for candidate in dict.fromkeys(candidates):
         try:
             return await _query(resolver, candidate, "SRV")
         except (NXDOMAIN, NoAnswer, NoNameservers) as error:
-            errors.append(error)
-    raise errors[list(dict.fromkeys(candidates)).index(name.derelativize(root))]
+            errors[candidate] = error
+    raise errors[name.derelativize(root)]
