@@ -39,12 +39,6 @@ def require_bool(field: str, value: object) -> None:
         raise SettingsError(field, f"expected True or False, got {value!r}")
 
 
-def require_timeout(value: object) -> None:
-    """Raise :class:`SettingsError` unless a timeout is a number or None. A negative one is allowed."""
-    if value is not None and (not isinstance(value, int | float) or value != value):
-        raise SettingsError("timeout", f"expected a number of seconds, or None for no timeout, got {value!r}")
-
-
 def require_callable(field: str, value: object, instead: str) -> None:
     """Raise :class:`SettingsError` unless the value is callable. ``instead`` describes a valid value."""
     if not callable(value):

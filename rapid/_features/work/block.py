@@ -7,7 +7,6 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Generic, Self
 
-from rapid._base.arguments import require_timeout
 from rapid._base.concurrency.futures import submit
 from rapid._features.work.assignment import Assignment, Table, fingerprint
 from rapid._features.work.calls import call_owner, call_service, check_bytes
@@ -117,7 +116,6 @@ class Block(Generic[Key]):
         state = self._require_entered().state
         if not self._job.exclusive:
             raise StateError("only an exclusive singleton accepts calls; remove exclusive=False")
-        require_timeout(seconds)
         payload, seconds = check_bytes("the payload", payload), inf if seconds is None else seconds
         if asyncio.get_running_loop() is state.loop:
             return await call_owner(state, self._service, self._find_owner, item, payload, seconds)
