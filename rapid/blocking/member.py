@@ -542,9 +542,7 @@ def unwrap(of: Cluster) -> cluster.Cluster:
 
 
 def _ring_changes(changes: Changes, follower: RingFollower[Key]) -> Iterator[RingChange[Key]]:
-    try:
+    with closing(changes):
         for change in changes:
             if (moved := follower.follow(change)) is not None:
                 yield moved
-    finally:
-        changes.close()

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self
 
 from rapid._base.callables import require_function
 from rapid._base.concurrency.waiting import Event
@@ -13,8 +13,6 @@ from rapid.blocking.work import ThreadBlock, on_thread
 from rapid.durations import Duration
 from rapid.errors import CallError
 from rapid.overlay.member import Endpoint, Member
-
-Result = TypeVar("Result")
 
 
 class messages:  # noqa: N801 - it reads like a function: with blocking.messages(...)
@@ -75,17 +73,14 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
 
     def flush(self, timeout: Duration | None = 10.0) -> None:
         """As :meth:`rapid.messages.flush`."""
-        self._wait(lambda: self._messages.flush(timeout))
+        self._block._call(lambda: self._messages.flush(timeout))
 
     def call(self, member: Member | Endpoint | str, payload: bytes, timeout: Duration | None = 10.0) -> bytes:
         """As :meth:`rapid.messages.call`."""
-        return self._wait(lambda: self._messages.call(member, payload, timeout))
+        return self._block._call(lambda: self._messages.call(member, payload, timeout))
 
     def gather(
         self, payload: bytes, timeout: Duration | None = 10.0, *, members: Iterable[Member] | None = None
     ) -> dict[Member, bytes | CallError]:
         """As :meth:`rapid.messages.gather`."""
-        return self._wait(lambda: self._messages.gather(payload, timeout, members=members))
-
-    def _wait(self, call: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
-        return cast("Result", self._block._call(cast("Any", call)))
+        return self._block._call(lambda: self._messages.gather(payload, timeout, members=members))

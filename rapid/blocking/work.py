@@ -13,7 +13,7 @@ from rapid._base.callables import require_function
 from rapid._base.concurrency.no_loop import require_no_loop
 from rapid._features.work.signatures import require_work
 from rapid._member.runtime.services import services_of
-from rapid.blocking.member import Cluster, unwrap
+from rapid.blocking.member import Cluster, Result, unwrap
 from rapid.durations import Duration
 from rapid.overlay.member import Member
 from rapid.views.hashing import Key, RingKey, Where
@@ -56,7 +56,7 @@ class ThreadBlock:
         if failure is not None and error is None:
             raise failure
 
-    def _call(self, call: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
+    def _call(self, call: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
         self._services.require_same_process()
         require_no_loop()
         return self._block.call(call)

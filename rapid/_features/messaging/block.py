@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Self
 from rapid._base.arguments import require_whole
 from rapid._base.callables import require_function
 from rapid._base.concurrency.calling import attempt
-from rapid._base.concurrency.futures import submit
+from rapid._base.concurrency.futures import resolve, submit
 from rapid._base.concurrency.tasks import is_cancelled
 from rapid._base.isolation import isolate
 from rapid._base.log import log
@@ -233,8 +233,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     def _refuse_calls(self) -> None:
         self._stop_serving()
-        if not self._refusing.done():
-            self._refusing.set_result(None)
+        resolve(self._refusing, None)
 
     def _finish_at_sigterm(self) -> Future[None]:
         async def finish() -> None:
