@@ -139,8 +139,7 @@ def explain_outage(outages: Mapping[Endpoint, Outage]) -> str | None:
 
 def explain_verdict(verdict: str | None) -> str | None:
     """Describe the reason for which observers reported this member; None if it only failed to answer."""
-    is_telling = verdict in ("unhealthy", "starved", "replaced")
-    if not (verdict and is_telling):
+    if verdict not in ("unhealthy", "starved", "replaced"):
         return None
     cause = Cause.STARVED if verdict == "starved" else None
     return Reason(f"its observers reported that {REMOVAL_REASONS[verdict]}", cause)

@@ -106,16 +106,11 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
     callers = {stream.sender for stream in transport.inbound if loop_now - stream.last_received < 10}
     since = loop_now - HEARD_WITHIN * check.options.settings.probe_interval
     heard = {stream.sender for stream in transport.inbound if stream.sender and stream.last_received > since}
-    others = (
-        []
-        if check.other_cluster is None or now - check.other_cluster[0] > RECENT
-        else [check.other_cluster[1]]
-    )
+    other = check.other_cluster
+    rival = other[1].endpoint if other is not None and now - other[0] <= RECENT else None
     return {
         "seeds": _as_texts(check.driver.seeds),
-        "other_clusters": _as_texts(
-            filter(None, [feed.conditions.outranked.contact, *(it.endpoint for it in others)])
-        ),
+        "other_clusters": _as_texts(filter(None, [feed.conditions.outranked.contact, rival])),
         "heard_from": _as_texts(sorted(heard)[:ROWS]),  # a sample is enough: each member probes several
         "unreachable": [
             {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC
 from difflib import get_close_matches
 from logging import INFO
 from typing import TYPE_CHECKING
@@ -88,7 +88,7 @@ def _describe(value: Value, now: int, members: int, entered: dict[Endpoint, Ente
     name = value.name.removeprefix(PREFIX)
     try:
         record = Progress.decode(value.data)
-        position = _to_utc(record.position)
+        position = to_datetime(record.position, UTC)
     except _UNREADABLE:
         return ScheduleStatus(
             name, None, None, None, None, members, None, False, "its record is damaged; reset it"
@@ -96,7 +96,7 @@ def _describe(value: Value, now: int, members: int, entered: dict[Endpoint, Ente
     is_ahead = record.position > now + CLOCK_TOLERANCE
     ticks = read_rule(record.rule) if record.rule else None
     after = now if is_ahead else max(now, record.position)
-    following = None if ticks is None else _to_utc(record.find_open(ticks, after))
+    following = None if ticks is None else to_datetime(record.find_open(ticks, after), UTC)
     running = next((endpoint for endpoint, theirs in entered.items() if theirs.running is not None), None)
     hung = any(theirs.hung for theirs in entered.values())
     jobs = sorted({f"{theirs.job} ({theirs.rule})" for theirs in entered.values()})
@@ -115,7 +115,3 @@ def _describe(value: Value, now: int, members: int, entered: dict[Endpoint, Ente
 def _read_clock(services: Services) -> int:
     with services.environment.entered():
         return wall_clock_ns() // 1000
-
-
-def _to_utc(instant: int) -> datetime:
-    return to_datetime(instant, UTC)
