@@ -66,9 +66,6 @@ class Deployment(Protocol):
     def drop(self, address: str, direction: Direction, percent: int) -> None:
         """Drop this percentage of the faulty process's packets in one direction, unknown to the senders."""
 
-    def drop_everywhere(self, percent: int) -> None:
-        """Drop this percentage of the packets on every link; 0 ends that. Only on a single machine."""
-
     def heal(self, address: str) -> None:
         """Drop no more packets of the faulty process."""
 
@@ -137,6 +134,7 @@ class LocalDeployment:
         self._network.drop(direction(self._hosts[address], percent=percent))
 
     def drop_everywhere(self, percent: int) -> None:
+        """Drop this percentage of the packets on every link; 0 ends that."""
         assert self._network is not None, "the experiment declares that it needs one"
         self._network.drop(*([inbound(*self._network.hosts, percent=percent)] if percent else []))
 

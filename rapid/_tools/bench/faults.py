@@ -57,8 +57,7 @@ def noise(percent: int) -> Callable[[Trial, Mapping[str, float]], Awaitable[None
         await _form(trial, options, with_faulty=False)
         trial.drop_everywhere(percent)
         await trial.wait(options["fault"], f"{percent} % loss on all links")
-        trial.measure("healed")
-        trial.deployment.drop_everywhere(0)
+        trial.drop_everywhere(0)
         # a removal may still follow the repair, and a cluster that stays split is a result too
         await trial.wait(options["settle"], "settling")
         for _ in range(RECOVERY):

@@ -271,10 +271,11 @@ class Trial:
         self.deployment.drop(self._faulty, direction, percent)
 
     def drop_everywhere(self, percent: int) -> None:
-        """Drop this percentage of the packets on every link. Records the moment ``struck``."""
+        """Drop this percentage of the packets on every link. Records ``struck``, or with 0 ``healed``."""
+        assert isinstance(self.deployment, LocalDeployment), "the runner refuses an inventory"
         for agent in self.members:
             agent.may_end = True  # a library may end a process that it finds cut off
-        self.measure("struck")
+        self.measure("struck" if percent else "healed")
         self.deployment.drop_everywhere(percent)
 
     def heal(self) -> None:

@@ -173,9 +173,6 @@ class RemoteDeployment:
     def drop(self, address: str, direction: Direction, percent: int) -> None:
         gather([self._placed[address].link.request("drop", direction=direction.__name__, percent=percent)])
 
-    def drop_everywhere(self, percent: int) -> None:
-        raise HostError("loss on all links needs one machine: run it without --inventory")
-
     def heal(self, address: str) -> None:
         gather([self._placed[address].link.request("drop", direction=None, percent=0)])
 
