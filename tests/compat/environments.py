@@ -28,7 +28,7 @@ class Environment(NamedTuple):
         """Make it anew, from wheels alone."""
         done(uv("venv", "--quiet", "--clear", "--python", sys.executable, str(self.python.parents[1])))
         install = ("pip", "install", "--quiet", "--python", str(self.python), *WHEELS)
-        project = ("-r", "pyproject.toml", "--extra", "dns", "--extra", "tls", "--extra", "kubernetes")
+        project = ("-r", "pyproject.toml", "--extra", "dns", "--extra", "kubernetes")
         done(uv(*install, "--resolution", self.resolution, *project, *self.requirements))
         # what the tests need beside it
         done(uv(*install, "--group", "quick"))

@@ -64,7 +64,7 @@ async def main(options, further_work=lambda cluster: nullcontext()):
     async with (
         cluster,
         rapid.shards(cluster, SHARDS, work),
-        rapid.singleton(cluster, lambda token: work(SINGLETON, token)),
+        rapid.singleton(cluster, lambda token: work(SINGLETON, token), exclusive=True),  # not 0.12's default
         further_work(cluster),
     ):
         ending = asyncio.Event()
