@@ -306,7 +306,7 @@ def private_accesses(sources: Sources, users: Sources | None = None) -> list[str
         for node in ast.walk(sources.trees[module])
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Attribute)
     }
-    private = {name for name in names if name[0] == "_" and not name.endswith("__")} | {"lease_client"}
+    private = {name for name in names if name[0] == "_" and not name.endswith("__")}
     found, users = [], users or sources
     for module in (module for module in users.trees if is_any_of(module, ON_THE_INTERFACE)):
         for node in ast.walk(users.trees[module]):
@@ -525,7 +525,6 @@ def test_the_check_finds_an_import_past_the_interface(text: str, name: str | Non
         ("self._cluster._count('x')", 1),
         ("getattr(cluster, '_feed', None)", 1),
         ("view._offers", 1),
-        ("cluster.lease_client.member.calls", 1),
     ],
 )
 def test_the_check_finds_a_private_access(text: str, count: int, tmp_path: Path) -> None:

@@ -15,7 +15,6 @@ FIRST_NAMES = (
 _HIDDEN_MEMBERS = {
     "Pool": "__init__",
     "Changes": "__init__ ended put take wake call_when_woken stop_waiting",
-    "Cluster": "lease_client",
     "Lease": "__init__",
     "ActiveFault": "__init__",
     "Program": "__init__",

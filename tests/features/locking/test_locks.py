@@ -14,6 +14,7 @@ import pytest
 import rapid
 from rapid import blocking
 from rapid._features.locking import claims, grantor, table
+from rapid._member.runtime.services import services_of
 from rapid.testing import virtual
 from tests.features.locking.stage import Stage
 
@@ -245,7 +246,7 @@ async def test_locks_that_are_stuck_are_logged(network, caplog, monkeypatch):
     monkeypatch.setattr(claims.Claims, "answer", refuse)
     stage = Stage(network)
     _, a, b = await stage.start(3)
-    silent.append(a.lease_client)
+    silent.append(services_of(a).lease)
     with pytest.raises(rapid.LeaseLost):  # noqa: PT012 - raised at the exit
         async with stage.blocks[b].hold("x"):
             stage.exits[b].set()

@@ -15,7 +15,7 @@ from rapid._features.locking import claims, grantor, route, service, table
 from rapid._features.locking.offer import LockOffer
 from rapid._features.work.guard import Guard
 from rapid._features.work.supervisor import Supervisor
-from rapid._member.runtime.services import relay
+from rapid._member.runtime.services import relay, services_of
 from rapid.protocol.membership import Membership
 from rapid.testing import VirtualNetwork
 from tests.features.locking.stage import Stage
@@ -64,7 +64,11 @@ async def a_grant_of_the_former_grantor_arrives_late(stage, patch):
     first = late = None
 
     async def delayed(self, sender, payload):
-        if late and (sender, self._client) == (first.endpoint, late.lease_client) and json.loads(payload)[3]:
+        if (
+            late
+            and (sender, self._client) == (first.endpoint, services_of(late).lease)
+            and json.loads(payload)[3]
+        ):
             await arrives.wait()
         return await answer(self, sender, payload)
 
@@ -89,13 +93,15 @@ async def the_next_grantor_does_not_know_a_joiner(stage, patch):
     catch_up, enter, follow, missed = asyncio.Event(), Supervisor._enter_view, grantor.Views.follow, []
 
     async def enter_late(self, view, **options):
-        if self._client is first.lease_client or (self._client is a.lease_client and view.size > 3):
+        if self._client is services_of(first).lease or (
+            self._client is services_of(a).lease and view.size > 3
+        ):
             while not catch_up.is_set():  # noqa: ASYNC110 - an event serves one loop
                 await asyncio.sleep(0.1)
         await enter(self, view, **options)
 
     def follow_late(self, change):
-        if self.client is a.lease_client and change.view.size > 3 and not catch_up.is_set():
+        if self.client is services_of(a).lease and change.view.size > 3 and not catch_up.is_set():
             missed.append((self, change))
         else:
             follow(self, change)
@@ -164,7 +170,7 @@ async def a_grant_arrives_after_a_removal_and_a_return(stage, patch):
     _, a, b = await stage.start(3, durable=True)
     holder, slow = await stage.acquire(a), stage.request(b)
     await asyncio.sleep(0.1)
-    late.append(b.lease_client)
+    late.append(services_of(b).lease)
     await stage.finish(holder)
     stage.network.partition(b)
     quick = await stage.acquire(a)
@@ -264,7 +270,7 @@ async def a_block_is_entered_while_the_last_offer_is_withdrawn(stage, patch):
 async def the_next_grantor_does_not_know_that_a_block_is_back(stage, patch):
     """As for the joiner, but the slow grantor has known the member with an earlier block."""
     first, a, b, c = await stage.start(4)
-    enter, follow, slow = Supervisor._enter_view, grantor.Views.follow, [first.lease_client]
+    enter, follow, slow = Supervisor._enter_view, grantor.Views.follow, [services_of(first).lease]
 
     async def enter_late(self, view, **options):
         await (asyncio.Event().wait() if self._client in slow else enter(self, view, **options))
@@ -276,7 +282,7 @@ async def the_next_grantor_does_not_know_that_a_block_is_back(stage, patch):
         stage.exits[member].set()
         await asyncio.sleep(2)
     await asyncio.sleep(12)  # the successor's lease on this view outlasts its wait
-    slow.append(a.lease_client)
+    slow.append(services_of(a).lease)
     stage.network.spawn(b, stage.app(b))
     await asyncio.sleep(1)
     stage.request(b)
@@ -320,7 +326,9 @@ async def a_release_is_lost(stage, patch):
 async def a_member_without_a_lease_gives_a_request_up(stage, patch):
     _, a, b = await stage.start(3)
     renew = claims.Claims.renew
-    patch.setattr(Claims, "renew", lambda self, event: self._client is b.lease_client or renew(self, event))
+    patch.setattr(
+        Claims, "renew", lambda self, event: self._client is services_of(b).lease or renew(self, event)
+    )
     await asyncio.sleep(3)
     refused = stage.request(b, timeout=1)
     await refused.task

@@ -14,6 +14,7 @@ import pytest
 import rapid
 from rapid._features.work import steps
 from rapid._features.work.watch import Watch
+from rapid._member.runtime.services import services_of
 from rapid.testing import VirtualNetwork, virtual
 from tests.support.processes import run_python
 from tests.support.waiting import until
@@ -346,7 +347,7 @@ async def test_work_that_swallows_a_lapse_makes_way_for_its_restart(network):
     member, *_ = await network.start(3, settings=rapid.Settings.lan(lease=20.0))
     async with rapid.shards(member, 1, run):
         await network.until(lambda: runs)
-        (term,) = member.lease_client.blocks[0].running()
+        (term,) = services_of(member).lease.blocks[0].running()
         term.lapse()  # as at the margin of a lease whose renewal is on its way
         await network.until(lambda: len(runs) == 2, timeout=30)
     assert not member.stats["exclusive_overruns"]
