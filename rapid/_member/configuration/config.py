@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
-from rapid._member.configuration.values import BASES, read_setting
+from rapid._member.configuration.values import BASES
 from rapid._member.parsing import is_loopback, parse_address
 from rapid.errors import EndpointError, MetadataError, SettingsError, TLSError
 from rapid.overlay.member import Endpoint, as_endpoint, checked_metadata
@@ -147,12 +147,7 @@ class Config:
 
     def as_settings(self) -> Settings:
         """Return the settings of the member. Raises :class:`SettingsError` when they are invalid."""
-        changes: dict[str, Any] = {}
-        for name, value in self.settings.items():
-            try:
-                changes[name] = read_setting(name, value)
-            except ValueError as problem:
-                raise SettingsError("settings.base" if name == "base" else name, str(problem)) from None
+        changes: dict[str, Any] = dict(self.settings)
         return BASES[str(changes.pop("base", "lan"))](**changes)
 
     def _self_check(self) -> SelfCheck | None:

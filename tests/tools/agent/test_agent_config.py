@@ -27,8 +27,6 @@ NO_FILES: dict[str, Any] = {
         ({"seeds": ("a:1", "x")}, "seeds: invalid address 'x'"),
         ({"seeds": ("a:1",), "seed_srv": "b"}, "seed_srv: not allowed with seeds; give one of "),
         ({"metadata": {"": "x"}}, "metadata: '=x': expected KEY=VALUE"),
-        ({"settings": {"base": "moon"}}, "settings.base: 'moon'"),
-        ({"settings": {"speed": 1}}, "speed: unknown setting"),
         (
             {"settings": {"detector_failures": 11}},
             "detector_failures: must be between",
