@@ -17,8 +17,8 @@ from rapid.protocol.outputs import QuorumLost
 from rapid.settings import Settings
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.links import Flap, Link
+from rapid.simulation.random_worlds.random_faults import STEPS
 from rapid.simulation.scenarios import BOOTSTRAP_TIMEOUT, sample_running
-from rapid.simulation.steps import STEPS
 from rapid.simulation.world import ANY, World
 
 

@@ -15,9 +15,15 @@ from rapid.simulation.engine.process import Process
 from rapid.simulation.links import BLACK_HOLE, HEALTHY, LAN, Flap, Link, LongTail, Uniform
 from rapid.simulation.random_worlds.base import RECOVERY_TIMEOUT, RandomWorld
 from rapid.simulation.random_worlds.checks import unsettled
-from rapid.simulation.steps import STEPS
 from rapid.simulation.world import ANY
 
+STEPS: dict[str, Callable[[GossipBatch], bool]] = {
+    "vote": lambda batch: bool(batch.votes),
+    "prepare": lambda batch: bool(batch.prepares),
+    "promise": lambda batch: bool(batch.promises),
+    "accept": lambda batch: bool(batch.accepts),
+}
+"""For each step of the consensus, whether a member takes it by sending a gossip batch."""
 PATHS = (
     "fast_decisions",
     "classic_decisions",
