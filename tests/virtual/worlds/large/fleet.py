@@ -6,7 +6,7 @@ from math import inf
 from random import Random
 
 from rapid.protocol.lease.offers import OFFERS, Offer, encode_offers
-from rapid.protocol.outputs import LeaseRenewed
+from rapid.protocol.outputs import Evicted, LeaseRenewed
 from rapid.protocol.recovery.embargo import embargo_time
 from rapid.settings import Settings
 from rapid.simulation import Link, Processors, Uniform, World
@@ -121,3 +121,5 @@ class Fleet:
         if isinstance(event, LeaseRenewed):
             self._spare[member] = self._find_spare(member)
             self._until[member] = event.until
+        elif isinstance(event, Evicted):  # it owns nothing until it is back; Stability judges the removal
+            self._until.pop(member, None)
