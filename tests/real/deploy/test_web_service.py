@@ -155,9 +155,11 @@ def test_a_release_that_cannot_join_stalls(shop, variable):
     assert {term.pod for term in shop.terms()} == {term.pod for term in terms}
 
 
-def test_a_selector_with_the_version_gives_no_second_owner(shop):
+def test_a_selector_that_differs_between_releases_gives_no_second_owner(shop):
+    """A label such as ``version`` is refused at once. This one gives no such hint."""
+
     def release(version, pause):
-        labels = {"app.kubernetes.io/name": "shop", "app.kubernetes.io/version": version}
+        labels = {"app.kubernetes.io/name": "shop", "track": version}
         selector = ",".join(f"{key}={value}" for key, value in labels.items())
         container = {"name": "shop", "env": [{"name": "SELECTOR", "value": selector}]}
         template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
@@ -171,7 +173,7 @@ def test_a_selector_with_the_version_gives_no_second_owner(shop):
     shop.wait(lambda: len(shop.pods()) == 2)
     (new,) = (worker for name, worker in shop.pods().items() if name not in old)
     shop.wait(lambda: "another cluster of this name" in str(new.health))
-    assert "app.kubernetes.io/version=2" in new.log.read_text()
+    assert "track=2" in new.log.read_text()
     assert shop.scale(1) != before
     shop.pause_rollouts(0)
     shop.release(env=[{"name": "SELECTOR", "value": "app.kubernetes.io/name=shop"}])
