@@ -383,7 +383,8 @@ class Driver:
 
     def _check_directory(self) -> None:
         """Scan the seed directory for members that have exited, before the node's next look-up is due."""
-        if self._registration is not None:
+        has_left = self._core is not None and self._core.is_leaving and self._core.epoch is None
+        if self._registration is not None and not has_left:
             self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
 
     def _restore(self) -> None:
