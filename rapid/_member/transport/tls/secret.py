@@ -20,6 +20,7 @@ from rapid.errors import TLSError
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+    from cryptography.x509 import KeyUsage
 
 VARIABLE = "RAPID_SECRET"
 FILE_VARIABLE = "RAPID_SECRET_FILE"
@@ -104,6 +105,23 @@ def derive_certificates(field: str, secrets: Sequence[bytes]) -> tuple[bytes, by
     )
 
 
+def create_key_usage(*, signs: bool, revokes: bool = False) -> KeyUsage:
+    """Return the key usage of an authority, which ``signs`` certificates, or else that of a member."""
+    from cryptography.x509 import KeyUsage
+
+    return KeyUsage(
+        digital_signature=not signs,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=signs,
+        crl_sign=revokes,
+        encipher_only=False,
+        decipher_only=False,
+    )
+
+
 def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) -> bytes:
     """Return the certificate of a member's key, or that of the authority itself."""
     from cryptography import x509
@@ -122,19 +140,8 @@ def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) 
         not_valid_after=datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC),
     ).add_extension(x509.BasicConstraints(ca=not member, path_length=None if member else 0), critical=True)
     # strict verifiers require these three
-    usage = x509.KeyUsage(
-        digital_signature=bool(member),
-        content_commitment=False,
-        key_encipherment=False,
-        data_encipherment=False,
-        key_agreement=False,
-        key_cert_sign=not member,
-        crl_sign=False,
-        encipher_only=False,
-        decipher_only=False,
-    )
     builder = (
-        builder.add_extension(usage, critical=True)
+        builder.add_extension(create_key_usage(signs=not member), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(member or authority.public_key()), False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.public_key()), False)
     )
