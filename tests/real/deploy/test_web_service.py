@@ -173,7 +173,7 @@ def test_a_selector_that_differs_between_releases_gives_no_second_owner(shop):
     shop.wait(lambda: len(shop.pods()) == 2)
     (new,) = (worker for name, worker in shop.pods().items() if name not in old)
     shop.wait(lambda: "another cluster of this name" in new.log.read_text())
-    assert "track=2" in new.log.read_text()
+    assert "select the pods of all releases" in new.log.read_text()
     assert shop.scale(1) != before
     shop.pause_rollouts(0)
     shop.release(env=[{"name": "SELECTOR", "value": "app.kubernetes.io/name=shop"}])
