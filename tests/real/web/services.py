@@ -4,7 +4,7 @@ import os
 
 import rapid
 
-DIRECTORY = os.environ.get("MEMBERS", "members")
+DIRECTORY = os.path.abspath(os.environ.get("MEMBERS", "members"))
 
 
 def sharded():
