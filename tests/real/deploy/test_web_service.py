@@ -172,7 +172,7 @@ def test_a_selector_that_differs_between_releases_gives_no_second_owner(shop):
     release("2", 30)  # the old pod stays for longer than a new cluster waits
     shop.wait(lambda: len(shop.pods()) == 2)
     (new,) = (worker for name, worker in shop.pods().items() if name not in old)
-    shop.wait(lambda: "another cluster of this name" in new.log.read_text())
+    shop.wait(lambda: new.log.exists() and "another cluster of this name" in new.log.read_text())
     assert "select the pods of all releases" in new.log.read_text()
     assert shop.scale(1) != before
     shop.pause_rollouts(0)
