@@ -13,6 +13,7 @@ import pytest
 
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.messages import GossipBatch, Leaving, NewClusterForced
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.settings import Settings
@@ -156,12 +157,12 @@ def the_first_and_then_the_last_of_a_ring_go() -> None:
 
 
 def joiners_trickle_in() -> None:
-    """Others ask to join all the time, and still somebody is let in."""
-    world = stable_cluster(5, 1)
+    """Others ask to join all the time, and still somebody is let in. They are too few to be a crowd."""
+    world = stable_cluster(5, 1, Settings.lan(batch_max_delay=0.1))
     before = version(world)
-    for number, joiner in enumerate(world.add_members(50)):
+    for number, joiner in enumerate(world.add_members(CROWD)):
         world.after(0.015 * number, partial(world.start, joiner))
-    world.run(0.75)
+    world.run(0.015 * CROWD)
     assert version(world) > before, "nobody was let in while others kept coming"
 
 
