@@ -90,11 +90,11 @@ class Sweep:
         return again
 
     def wake(
-        self, detector: CutDetector, now: float, *, noisy: bool = False
+        self, detector: CutDetector, now: float, timeout: float, *, noisy: bool = False
     ) -> tuple[list[Member], list[Member]]:
         """Return the members to probe now, and those that have just failed to answer all probes.
 
-        In a ``noisy`` network each probe gets more time, since a connection may stall for seconds.
+        Each probe gets ``timeout``, or more in a ``noisy`` network, since a connection may stall for seconds.
         """
         if now < self.due:
             return [], []
@@ -106,7 +106,7 @@ class Sweep:
             pause = backoff(self._settings.probe_interval, self._rounds - 2 * ROUNDS - 1, longest)
             self.due = now + pause if lost else inf
             return [member for endpoint in lost if (member := self._configuration.member(endpoint))], []
-        self.due = now + (2 * self._settings.probe_interval if noisy else self._settings.probe_timeout / 2)
+        self.due = now + (2 * self._settings.probe_interval if noisy else timeout)
         probed, silent = [], []
         for endpoint in self._suspects(detector, now):
             member = self._configuration.member(endpoint)
@@ -196,11 +196,11 @@ class Sweeper:
 
     def wake(self, now: float) -> None:
         """Send the probes that are due, and report the members that have stayed silent."""
-        sweep = self._sweep
+        sweep, delays = self._sweep, self._context.delays
         if now < sweep.due:
             return
-        is_noisy = self._context.delays.links.measure_noise(now) > 0
-        probed, silent = sweep.wake(self._detector, now, noisy=is_noisy)
+        is_noisy = delays.links.measure_noise(now) > 0
+        probed, silent = sweep.wake(self._detector, now, delays.answer_timeout(now), noisy=is_noisy)
         for member in probed:
             self._context.probe(member)
         for member in silent:

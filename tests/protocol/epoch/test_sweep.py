@@ -80,7 +80,7 @@ class Sweeper:
 
     def run(self, until: float) -> None:
         while (now := self.sweep.due) <= until:
-            probed, silent = self.sweep.wake(self.detector, now)
+            probed, silent = self.sweep.wake(self.detector, now, LAN.probe_timeout / 2)
             self.probed += [(now, member.endpoint) for member in probed]
             self.silent += [(now, member.endpoint) for member in silent]
 
@@ -92,7 +92,7 @@ def test_without_a_report_nobody_is_probed() -> None:
     sweeper = Sweeper()
     sweeper.sweep.begin([], 0.0)
     assert sweeper.sweep.due == inf
-    assert sweeper.sweep.wake(sweeper.detector, 100.0) == ([], [])
+    assert sweeper.sweep.wake(sweeper.detector, 100.0, LAN.probe_timeout / 2) == ([], [])
 
 
 @pytest.mark.parametrize(("voters", "pause"), [(5, LAN.probe_interval), (10, LAN.quorum_timeout)])

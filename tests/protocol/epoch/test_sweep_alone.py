@@ -38,7 +38,7 @@ class Voter:
         found = []
         for _ in range(count):
             self.now = self.sweep.due
-            probed, silent = self.sweep.wake(self.detector, self.now)
+            probed, silent = self.sweep.wake(self.detector, self.now, LAN.probe_timeout / 2)
             found.append(({one.endpoint for one in probed}, {one.endpoint for one in silent}))
         return found
 
@@ -50,7 +50,7 @@ def test_it_begins_a_while_after_the_first_report(mine: Configuration, pause: fl
     sweep.begin([at(5)], 2.0)
     sweep.begin([at(5), at(6)], 2.5)
     assert sweep.due == 2.0 + pause
-    assert sweep.wake(Voter().detector, 2.6) == ([], [])
+    assert sweep.wake(Voter().detector, 2.6, LAN.probe_timeout / 2) == ([], [])
 
 
 def test_a_reported_member_is_found_silent_once_after_several_probes() -> None:
@@ -120,7 +120,7 @@ def test_the_probes_of_a_silent_member_back_off() -> None:
 def test_in_a_noisy_network_each_probe_gets_two_intervals() -> None:
     sweep = Sweep(FEW, at(0), replace(LAN, probe_interval=1.5))
     sweep.begin([FAILED], 0.0)
-    sweep.wake(Voter().detector, 2.0, noisy=True)
+    sweep.wake(Voter().detector, 2.0, LAN.probe_timeout / 2, noisy=True)
     assert sweep.due == 5.0
 
 
