@@ -90,7 +90,7 @@ def list_pods():
             answers.extend(await asyncio.gather(pods(), return_exceptions=True))
         return [cluster.endpoint]
 
-    with (cluster := blocking.Cluster(ANY, seeds=seeds)):
+    with (cluster := blocking.Cluster(ANY, seeds=seeds, bootstrap_expect=1)):
         assert all("127.0.0.1" in str(one) and not isinstance(one, Exception) for one in answers), answers
 
 
@@ -130,7 +130,7 @@ def keep_socket():
         await asyncio.to_thread(connect)
         return [cluster.endpoint]
 
-    with (cluster := blocking.Cluster(ANY, seeds=seeds)):
+    with (cluster := blocking.Cluster(ANY, seeds=seeds, bootstrap_expect=1)):
         pool[0].sendall(b"a")
         assert pool[1].recv(1) == b"a"
     for one in pool:
@@ -194,7 +194,7 @@ def exit_during_look_up():
         asyncio.get_running_loop().run_in_executor(None, look_up)
         return [cluster.endpoint]
 
-    with (cluster := blocking.Cluster(ANY, seeds=seeds)):
+    with (cluster := blocking.Cluster(ANY, seeds=seeds, bootstrap_expect=1)):
         pass
 
 
