@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from rapid.detection import pacing
-from rapid.protocol.lease import keeper, renewal
+from rapid.protocol.lease import keeper
 from rapid.protocol.messages import GossipBatch, Probe
 from rapid.protocol.outputs import Installed
 from rapid.simulation import Processors, World
@@ -90,9 +90,9 @@ def crash_among_lease_holders():
 
 
 @pytest.mark.slow
-def test_a_new_view_queues_less_than_two_messages_per_member_at_the_keeper() -> None:
+def test_a_new_view_queues_about_one_message_per_member_at_the_keeper() -> None:
     longest, world = crash_among_lease_holders()
-    assert longest < 200
+    assert longest < 150
     assert world.agreed()
     assert not world.stats()["Evicted"]
 
@@ -100,8 +100,7 @@ def test_a_new_view_queues_less_than_two_messages_per_member_at_the_keeper() -> 
 @pytest.mark.verify
 def test_the_check_finds_a_keeper_that_queries_all_at_once(monkeypatch) -> None:
     monkeypatch.setattr(keeper, "WINDOW", 10**6)
-    monkeypatch.setattr(renewal, "FEW", 10**6)
-    assert crash_among_lease_holders()[0] > 400
+    assert crash_among_lease_holders()[0] >= 150
 
 
 @pytest.mark.verify
