@@ -94,7 +94,7 @@ class Sweep:
     ) -> tuple[list[Member], list[Member]]:
         """Return the members to probe now, and those that have just failed to answer all probes.
 
-        Each probe gets ``timeout``, or more in a ``noisy`` network, since a connection may stall for seconds.
+        Each probe gets ``timeout``; in a ``noisy`` network two intervals, since connections may stall.
         """
         if now < self.due:
             return [], []
