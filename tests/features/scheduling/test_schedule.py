@@ -325,6 +325,21 @@ async def test_a_thousand_schedules_start_tick_and_end_in_a_few_views(network):
     assert not member.stats["ticks_missed"]
 
 
+@pytest.mark.verify
+@virtual
+async def test_ticks_that_come_as_fast_as_views_do_not_starve_a_leave(network):
+    runs = Runs(network, every=1)
+    first, *others = await runs.start(26)
+    await runs.more(1)
+    network.link(latency=(0.06, 0.18))
+    await runs.more(5)
+    for leaver in others[:3]:
+        before = first.view
+        await network.stop(leaver)
+        await network.until(lambda before=before: len(first.view) < len(before))
+        assert first.view.version - before.version <= 5
+
+
 @pytest.mark.failover
 async def test_the_recipe_runs_an_apscheduler_on_one_member_at_a_time():
     from apscheduler.schedulers.asyncio import AsyncIOScheduler
