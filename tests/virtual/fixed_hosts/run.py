@@ -141,7 +141,7 @@ class Run:
             rf"{absent}, [^|]*start it, with its own address first in its seeds": self._start_as_first,
             r"restart this member": self._restart_stranded,
             r"give all processes the same seeds, their own addresses included": self._list_all,
-            r"bootstrap_expect=(\d+)": lambda found: self._reconfigure(expected=int(found[1])),
+            r"or bootstrap_expect=(\d+)": lambda found: self._reconfigure(expected=int(found[1])),
             r"list that member as a seed": self._list_all,
         }
         if self.case.absence != "cut off":  # these need an operator who knows that the host is down

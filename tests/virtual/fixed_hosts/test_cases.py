@@ -12,6 +12,7 @@ SAMPLE = {
     "hosts that omit themselves elect": (Case(3, Style("others", 2), (2, 1), 0, "refusing"), HEALS),
     "but not beside a silent seed": (Case(3, Style("others", 2), (2, 1), 0, "silent"), REMEDY),
     "without an election they cannot": (Case(3, Style("others", 1), (2, 0, 1)), REMEDY),
+    "they need their first seed": (Case(3, Style("others", 1), (1, 2), 0, "refusing"), REMEDY),
     "a first start needs the first seed": (Case(3, Style("all", 1), (1, 2), 0, "refusing"), REMEDY),
     "too few for the election": (Case(3, Style("all", 3), (0, 1), 2, "refusing"), REMEDY),
     "a survivor is elected": (Case(4, Style("all", 3), FOUR, 0, "silent", (2, 3)), HEALS),
