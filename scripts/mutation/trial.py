@@ -129,7 +129,9 @@ def _mutate(module: ModuleType, variant: Variant) -> None:
     scope = vars(getattr(module, owner) if owner else module)
     function = getattr(scope[name], "__func__", scope[name])
     names = {**vars(module), **scope}  # for the default values
-    source = f"class Owner:\n{indent(variant.source, ' ')}" if function.__closure__ else variant.source
+    source = variant.source
+    if function.__closure__:  # the new code must use the same cell, even if the mutant has lost its super()
+        source = f"class Owner:\n{indent(source, ' ')}\n     __class__"
     exec(compile(source, module.__file__, "exec", __future__.annotations.compiler_flag), names)
     if function.__closure__:  # it calls super(), which compiles only in a class
         names = vars(names["Owner"])

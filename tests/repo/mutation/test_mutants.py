@@ -1,11 +1,13 @@
 """Which functions count as changed, how a mutant is named, and that a trial tells killed from surviving."""
 
 import os
+from types import SimpleNamespace
 
 import pytest
 
-from scripts.mutation.mutants import changed_functions, changed_lines
+from scripts.mutation.mutants import Mutant, Variant, changed_functions, changed_lines
 from scripts.mutation.run import ROOT
+from scripts.mutation.trial import _mutate
 from tests.support.processes import run_python
 
 BEFORE = "def same(): return 1\nclass A:\n    def edited(self): return 1\n    def gone(self): pass\n"
@@ -44,3 +46,15 @@ def test_a_mutant_is_killed_only_by_a_test_that_passes_without_it(tmp_path, expe
     done = run_python("-c", TRIAL, cwd=tmp_path, env=environment, check=False)
     assert told in done.stdout + done.stderr
     assert (done.returncode == 0) == (expected == 4)
+
+
+@pytest.mark.parametrize(("body", "result"), [("super().__len__() + 2", 2), ("3", 3)])
+def test_a_mutant_may_keep_or_lose_its_call_of_super(body, result):
+    class Longer(list):
+        def __len__(self):
+            return super().__len__() + 1
+
+    mutant = Mutant("longer.py", "Longer.__len__", "", body)
+    variant = Variant(mutant, f"def __len__(self):\n    return {body}", range(2, 3))
+    _mutate(SimpleNamespace(__file__="longer.py", Longer=Longer), variant)
+    assert len(Longer()) == result
