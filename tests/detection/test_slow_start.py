@@ -145,3 +145,20 @@ def test_a_kill_is_noticed_promptly_while_most_observers_have_not_connected(vote
     world.crash(members[40])
     assert world.expect_agreement(120.0) < 10
     assert world.stats()["reports_requested"]
+
+
+@pytest.mark.parametrize("interval", [0.5, 1.0])
+def test_after_many_leaves_the_new_subjects_are_probed_ring_by_ring_within_four_intervals(interval):
+    def list_first_probes(left):
+        bench = Bench(size=100, settings=Settings(probe_interval=interval, probe_timeout=interval))
+        bench.monitor.stop()
+        bench.monitor.configure(bench.configuration, at(0), 0.0, left=left)
+        bench.run(10.0)
+        edges = sorted(bench.monitor.edges.items(), key=lambda item: item[1].rings)
+        return [bench.sent(subject)[0] / interval for subject, _ in edges]
+
+    assert max(list_first_probes(8)) <= 1
+    spread = list_first_probes(9)
+    assert all(a < b for a, b in pairwise(spread))
+    assert 1 <= spread[0] < 2
+    assert 3 < spread[-1] <= 4

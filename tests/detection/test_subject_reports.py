@@ -116,3 +116,20 @@ def test_a_subject_is_refusing_while_the_last_reports_on_enough_rings_say_so() -
     assert is_refusing_after(range(2 * L - 1, 2 * L), Status.DOWN, AlertReason.REFUSED)
     assert is_refusing_after(range(2 * L, 2 * L + 1), Status.DOWN, AlertReason.UNSTATED)
     assert not is_refusing_after(range(L, L + 1), Status.WITHDRAWN, AlertReason.REFUSED, 1)
+
+
+@pytest.mark.parametrize(
+    ("status", "ring", "revision", "takes_back"),
+    [
+        (Status.WITHDRAWN, 0, 1, True),
+        (Status.WITHDRAWN, 0, 0, False),  # not newer than the report
+        (Status.WITHDRAWN, L, 1, False),  # an objection by an observer that has reported nothing
+        (Status.DOWN, 0, 2, False),
+    ],
+)
+def test_only_a_newer_withdrawal_on_a_reported_ring_takes_a_report_back(
+    status: Status, ring: int, revision: int, takes_back: bool
+) -> None:
+    case = Case()
+    alert = Alert(case.observers[ring], case.subject, status, 1 << ring, revision=revision)
+    assert case.detector.takes_back(alert) is takes_back

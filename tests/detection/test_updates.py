@@ -261,3 +261,11 @@ def test_the_work_of_building_a_cut_grows_in_proportion_to_its_subjects() -> Non
         return sum(build_cut(VIEW, subjects, (), (), 0))
 
     assert measure(8) == 2 * measure(4) > 0
+
+
+@pytest.mark.parametrize("status", [Status.LEAVING, Status.UPDATED])
+def test_a_member_may_report_its_own_request_on_all_rings_but_not_that_of_another(status: Status) -> None:
+    detector, me, other = CutDetector(configuration(60), H, L), member(1), member(2)
+    assert detector.problem(Alert(me.endpoint, me, status, ALL)) is None
+    assert detector.problem(Alert(me.endpoint, me, status, 1 << K)) is not None
+    assert detector.problem(Alert(me.endpoint, other, status, ALL)) == "not_an_observer"
