@@ -5,8 +5,6 @@ time for which a large join holds the event loop. One node is fed encoded frames
 the driver's work for each output. Times are the thread's CPU time, without waiting for a core or a disk.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 from collections import deque

@@ -10,8 +10,6 @@ a placement: the clusters are made from one. Moves and the load of the busiest m
 placements.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import random
@@ -137,7 +135,7 @@ def declared(case: Case, seconds: float) -> tuple[Placed | None, Plan | None]:
     began = perf_counter()
     try:
         plan = compiled.solve(seconds)
-    except (Infeasible, SolveTimeout):
+    except Infeasible, SolveTimeout:
         return None, None
     finally:
         TIMES.append(perf_counter() - began)

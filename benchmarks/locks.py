@@ -4,8 +4,6 @@ The client is a process with threads for both. Rapid's client is never the grant
 a socket. ``make bench-locks`` installs kazoo and Debian's ZooKeeper first.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import functools

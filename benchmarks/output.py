@@ -1,7 +1,5 @@
 """How a script hands over its results: as runs of ``rapid bench``, which it prints and may store."""
 
-from __future__ import annotations
-
 import math
 import os
 import shlex

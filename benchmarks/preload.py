@@ -4,8 +4,6 @@ A parent imports ``asyncio`` and ``rapid``, calls ``preload`` or not, and forks.
 and reports its CPU time and its private memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

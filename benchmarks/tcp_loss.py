@@ -3,8 +3,6 @@
 Run ``unshare -n python -m benchmarks.tcp_loss`` as root, with iproute2 and nftables. It takes a minute.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -2,8 +2,6 @@
 quantiles.
 """
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ProcessPoolExecutor
 from itertools import chain, repeat

@@ -6,8 +6,6 @@ python examples/barrier.py 2 127.0.0.1:7400
 python examples/barrier.py 2 127.0.0.1:0 127.0.0.1:7400
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

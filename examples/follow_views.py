@@ -4,8 +4,6 @@ python examples/follow_views.py 127.0.0.1:7400
 python examples/follow_views.py 127.0.0.1:0 127.0.0.1:7400
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """The syntax of durations, for arguments, flags, variables and files alike."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Protocol, TypeAlias, overload

@@ -1,7 +1,5 @@
 """The branches of the protocol core that its tests take, by folder; fails when they are few."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import defaultdict

@@ -4,8 +4,6 @@
 built; ``rapid/proto/rapid_pb2.pyi`` has their types.
 """
 
-from __future__ import annotations
-
 import string
 import subprocess
 import sys

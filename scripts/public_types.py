@@ -4,8 +4,6 @@
 installed.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 import subprocess

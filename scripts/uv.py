@@ -4,8 +4,6 @@ It installs in seconds what takes pip minutes, and it resolves by metadata alone
 downloaded.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

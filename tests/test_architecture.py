@@ -1,7 +1,5 @@
 """What import-linter cannot check: the core does no I/O, and features stand on one interface."""
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

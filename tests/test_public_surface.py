@@ -1,7 +1,5 @@
 """What `import rapid` gives, and what it costs."""
 
-from __future__ import annotations
-
 import rapid
 from tests.support.processes import run_python
 

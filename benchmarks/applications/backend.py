@@ -1,7 +1,5 @@
 """A backend's web server. Its cluster member is a separate process."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

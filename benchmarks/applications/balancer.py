@@ -4,8 +4,6 @@ With Rapid it is the example's balancer, which reads each backend's address from
 libraries a member runs as a separate process, and a backend's address follows from its member's port.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -6,8 +6,6 @@ Each server has a network namespace, and nftables drops the packets. All other s
 both servers.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

@@ -5,8 +5,6 @@ python -m benchmarks.applications.discovery --out DIR [--peers rapid,memberlist,
 The same balancer follows the views of each peer. Everything is on this machine's loopback device.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

@@ -1,7 +1,5 @@
 """The numbers and the figures of the applications. matplotlib is imported only when a figure is made."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path

@@ -5,8 +5,6 @@ believe it. A server that receives a report of its own death denies it with a hi
 pass on. There is no agreement: each server has its own view, and as a rule they are soon the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A server of the data store as a process, on Rapid or on heartbeats; it prints each leader."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -5,8 +5,6 @@ made up for. Prints one JSON object: for each transaction that was agreed on, it
 long it took, and how many have met with a conflict.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

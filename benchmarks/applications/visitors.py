@@ -4,8 +4,6 @@ Each request has its own connection. Prints one JSON object with each request's 
 and status, which is 0 if there was no response.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import time
@@ -27,7 +25,7 @@ async def visit(host: str, port: int) -> int:
             finally:
                 writer.close()
         return int(answer.split(b" ", 2)[1])
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0
 
 

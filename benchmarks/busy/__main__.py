@@ -5,8 +5,6 @@ of a busy process. The system ``none`` runs the load without a member. Other pro
 faults, so run this on a quiet one.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os
@@ -45,7 +43,7 @@ def find_interpreter(system: str) -> tuple[str, str]:
     return str(home / "venv" / "bin" / "python"), str(home / "source")
 
 
-def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Result, None, None]:
+def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Result]:
     """Start the processes of a system, and run the load on them once for each result that is asked for."""
     python, source = find_interpreter(system)
     addresses = free_addresses(SIZE)

@@ -1,7 +1,5 @@
 """The loads of a saturated application. Each counts its units of work in ``Load.done``."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import json

@@ -3,8 +3,6 @@
 It prints a line when the cluster is complete, and runs the load for each line of input. Its figures are JSON.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """Count the polls and connections of idle blocks of rapid.messages, in virtual time."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 

@@ -4,8 +4,6 @@ The systems take turns, each in a fresh pair of processes: two event loops that 
 wake each other, which would slow the bare call. casty takes part where it is installed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -3,8 +3,6 @@
 One process publishes, and each listener is a process of its own. The systems take turns.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -3,8 +3,6 @@
 With the numbers it publishes, and without them it listens. All processes read one monotonic clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import struct

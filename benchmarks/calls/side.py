@@ -1,7 +1,5 @@
 """One process of a comparison: it serves, or it calls the one that serves and reports the figures."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

@@ -1,7 +1,5 @@
 """The systems that are compared. Each echoes bytes: one process serves, and another one calls."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial

@@ -5,8 +5,6 @@ python -m benchmarks.exclusive.faults --out DIR [--systems exclusive,plain,elect
 Each process has a network namespace of its own, so this needs root. The faults come one after the other.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

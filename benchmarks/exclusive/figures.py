@@ -1,7 +1,5 @@
 """The numbers and the figure of exclusive work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING

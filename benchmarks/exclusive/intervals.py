@@ -1,7 +1,5 @@
 """Computes when processes worked on an item, and for how long several did, or none."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

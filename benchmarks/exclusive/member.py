@@ -3,8 +3,6 @@
 SIGTERM makes it leave, and SIGUSR1 makes it hand off all its items.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

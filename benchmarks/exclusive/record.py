@@ -3,8 +3,6 @@
 Processes of other libraries import this module, so it uses only the standard library.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -6,8 +6,6 @@ The first table counts the messages about leases while all members do exclusive 
 second one has the times without an owner when members join and leave, with 30 of them.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Starts processes that do exclusive work, and waits for conditions on their work."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Callable, Collection, Sequence

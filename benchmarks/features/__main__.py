@@ -1,7 +1,5 @@
 """Print the CPU time of each feature through each interface, at a usual size and at ten times that."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -4,8 +4,6 @@ All members are in this process, so a cost covers both ends. A case is written o
 with ``rapid.blocking`` nothing in it suspends, so it runs without an event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -5,8 +5,6 @@ and a planned stop of half. A phase that does not end is a result. The exit stat
 owners.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -3,8 +3,6 @@
 Each imports its library only when it is prepared, because no environment has both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

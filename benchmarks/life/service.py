@@ -4,8 +4,6 @@ It runs in the environment of the measured library, so it imports only the stand
 when its standard input does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -3,8 +3,6 @@
 A second call continues where the first one stopped.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import shutil

@@ -4,8 +4,6 @@ The paper is Suresh et al., *Stable and Consistent Membership at Scale with Rapi
 that begin with a tilde are read off its charts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from benchmarks.paper.page import datastore, discovery

@@ -1,7 +1,5 @@
 """Writes the report, and replaces the marked tables and the plots in the docs."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator, Sequence

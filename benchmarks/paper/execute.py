@@ -1,7 +1,5 @@
 """Runs the steps as processes, and stores a run for each beside the runs that it has stored."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Installs what the parts need. Whatever cannot be installed is named, and the other parts still run."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

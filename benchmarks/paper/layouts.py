@@ -1,7 +1,5 @@
 """The manual's figure of bootstrap times, with a panel for each number of members in a process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The tables of the report, by the names that mark them in docs/internals/performance.md and the README."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from statistics import median

@@ -1,7 +1,5 @@
 """The parts of ``make paper``: their commands, in the order of their importance, with estimated durations."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Sequence

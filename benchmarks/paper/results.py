@@ -1,7 +1,5 @@
 """Reads the directory of results, which has a results file for each part, and selects runs from it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

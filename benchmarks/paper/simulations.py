@@ -3,8 +3,6 @@
 The members share 100 machines of two cores, and their work costs what ``rapid bench calibrate`` fitted.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 from collections.abc import Iterator

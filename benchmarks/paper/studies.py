@@ -1,7 +1,5 @@
 """Run a study of ``rapid simulate`` and record its rows: ``python -m benchmarks.paper.studies costs ...``."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

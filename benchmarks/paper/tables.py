@@ -1,7 +1,5 @@
 """A table of figures with the origin of each, and its Markdown."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from statistics import median

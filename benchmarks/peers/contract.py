@@ -4,8 +4,6 @@ Agents import this module in environments that hold only their own library, so i
 library.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ That Python has PyTorch and this package. Each agent has a network namespace of 
 The exit status is 1 if a job with the backend rapid fails or misses its time.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import signal

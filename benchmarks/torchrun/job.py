@@ -1,7 +1,5 @@
 """A training job of real torchrun agents, observed through what its workers print."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

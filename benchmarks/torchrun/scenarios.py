@@ -1,7 +1,5 @@
 """The faults that a training job must survive, with the seconds in which it must continue."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import NamedTuple

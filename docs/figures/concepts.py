@@ -3,8 +3,6 @@
 python docs/figures/concepts.py          write them beside this file
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from html import escape
 from itertools import count

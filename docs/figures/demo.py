@@ -3,8 +3,6 @@
 python docs/figures/demo.py          run it, and write demo.svg beside this file
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

@@ -3,8 +3,6 @@
 python docs/figures/mechanisms.py          write them beside this file
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from html import escape
 from pathlib import Path

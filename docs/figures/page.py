@@ -3,8 +3,6 @@
 python -m docs.figures.page              write them beside this file (needs chromium, playwright and pillow)
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import shutil

@@ -3,8 +3,6 @@
 python docs/figures/view_change.py          write view-change.svg beside this file
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from math import cos, pi, sin
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The reference of the Python interface: signatures and docstrings of all public names."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterable, Iterator

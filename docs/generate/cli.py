@@ -1,7 +1,5 @@
 """The reference of the command line, built here because argparse's help differs between Python versions."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The order of the API reference, and the names that it leaves out."""
 
-from __future__ import annotations
-
 FIRST_MODULES = ("rapid", "rapid.blocking", "rapid.discovery", "rapid.testing")
 FIRST_NAMES = (
     *("Cluster", "View", "Member", "Settings", "TLS"),

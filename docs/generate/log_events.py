@@ -1,7 +1,5 @@
 """Finds the events that the library logs. log_events.toml, beside this file, explains them."""
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Converts docstrings and rows to Markdown."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterable, Sequence

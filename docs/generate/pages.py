@@ -1,7 +1,5 @@
 """The pages of the reference, and the function that generates each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 

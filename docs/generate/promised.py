@@ -1,7 +1,5 @@
 """Finds the counters, log events and settings that the manual uses. The reference lists these first."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

@@ -1,7 +1,5 @@
 """MkDocs hooks that add the repository's top-level pages to the site, with the README as its home page."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds public definitions by parsing the sources, so the result is the same on every Python version."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The reference of metrics, counters and log events."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from docs.generate.log_events import FIELDS, LEVELS, MEANINGS, Logged, logged_by

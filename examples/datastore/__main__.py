@@ -5,8 +5,6 @@ python -m examples.datastore LISTEN DATA_ADDRESS ALL_DATA_ADDRESSES SEED...
 Give all servers the same seeds, so that they cannot form two clusters.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """A client of the store: it finds the server that serialises, and asks again until it knows."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import uuid

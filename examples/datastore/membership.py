@@ -1,7 +1,5 @@
 """All that ties the store to a Rapid cluster: who leads a view serialises, with its version as the term."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import rapid

@@ -1,7 +1,5 @@
 """The one server that puts transactions in an order, for as long as it leads."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

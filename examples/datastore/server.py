@@ -1,7 +1,5 @@
 """One server: it stores data, and also serialises transactions while it leads."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from types import TracebackType

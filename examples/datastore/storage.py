@@ -1,7 +1,5 @@
 """What one server keeps: a log of transactions, and the values that its agreed part makes. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Requests and answers over TCP: JSON objects, one a line, any number at once on a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json
@@ -37,7 +35,7 @@ async def serving(address: str, answer: Answer) -> AsyncIterator[None]:
                     tasks.create_task(respond(json.loads(line)))
                 # nobody reads an answer any more
                 raise ConnectionResetError
-        except* (ConnectionError, ValueError):
+        except* ConnectionError, ValueError:
             pass  # whoever is gone, or does not speak like this, asks again or does not
         finally:
             writer.close()

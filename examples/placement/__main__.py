@@ -5,8 +5,6 @@ Start three members, each with its own address and then the same seeds. On loopb
 python -m examples.placement /tmp/placement.sqlite 127.0.0.1:7400 127.0.0.1:7400 127.0.0.1:7401 127.0.0.1:7402
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """What each member does: work on the shards that are placed on it, and place them, while it leads."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The tables that all members share. A file on this machine stands for their database."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager

@@ -3,8 +3,6 @@
 python -m examples.service_discovery.balancer 127.0.0.1:7400 127.0.0.1:8080
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys
@@ -60,7 +58,7 @@ if __name__ == "__main__":
         sys.exit(__doc__)
     try:
         asyncio.run(main(*sys.argv[1:]))
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         pass
     except (rapid.RapidError, NoNginx) as problem:
         sys.exit(f"{problem}")

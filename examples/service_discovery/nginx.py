@@ -1,7 +1,5 @@
 """An nginx that passes requests on to backends which can be exchanged while it runs."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -11,8 +11,6 @@ must fit into JSON.
 The only option is ``listen``. Between hosts, give all processes the same ``RAPID_SECRET``.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import hashlib

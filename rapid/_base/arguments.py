@@ -1,8 +1,6 @@
 """Checks of the arguments that an application gives. Each raises :class:`SettingsError`, which names the
 argument."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.errors import SettingsError

@@ -4,8 +4,6 @@ A copy of a ``contextvars`` context is not enough: Sentry keeps the user, the ta
 scopes, which all copies share.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any

@@ -8,8 +8,6 @@ This module imports structlog only after the application has: the import would t
 start-up time.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Filters, structlog's processors and monitoring tools read the request, the user 
 variables.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import nullcontext

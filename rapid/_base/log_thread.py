@@ -4,8 +4,6 @@
 raises, and is missing in a forked child.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

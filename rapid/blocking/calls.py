@@ -4,8 +4,6 @@ This event loop is separate from the members' loop, so that a call still times o
 It runs for as long as a member is open, because Python may refuse to start a thread in an exit function.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """The context manager ``rapid.blocking.locks``."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, suppress
 from typing import TYPE_CHECKING, Self, cast
 

@@ -1,7 +1,5 @@
 """The context manager ``rapid.blocking.messages``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Self

@@ -1,7 +1,5 @@
 """Checks whether processes reported the same sequence of views, and how soon."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any

@@ -1,7 +1,5 @@
 """``rapid bench``: runs benchmarks, and reports, compares and exports their results."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Sequence

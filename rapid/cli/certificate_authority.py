@@ -1,7 +1,5 @@
 """A certificate authority in a directory. Needs the package cryptography."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

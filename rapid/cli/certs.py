@@ -1,7 +1,5 @@
 """``rapid certs``: creates a certificate authority and certificates for development."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

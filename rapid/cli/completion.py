@@ -1,7 +1,5 @@
 """``rapid completion``: prints a completion script for a shell."""
 
-from __future__ import annotations
-
 import argparse
 
 from rapid.cli.failure import fail

@@ -1,7 +1,5 @@
 """``rapid demo``: forms a cluster of processes, kills some, and checks that the others agree."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """The displays of the demo: a live table, plain lines, or none."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """Plots for the studies of ``rapid simulate``. matplotlib is imported only when a plot is requested."""
 
-from __future__ import annotations
-
 from math import nan
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """``rapid force-new-cluster``: continues as a new cluster when the majority is permanently lost."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

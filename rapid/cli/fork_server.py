@@ -8,8 +8,6 @@ with the exit status. When standard input ends, the server kills its children.
 The fork server of :mod:`multiprocessing` does not fit: a program has only one, and cannot stop it.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import select

@@ -1,7 +1,5 @@
 """``rapid leave``: makes a running agent leave its cluster and end."""
 
-from __future__ import annotations
-
 import argparse
 
 from rapid._tools.agent.printable import printable

@@ -1,7 +1,5 @@
 """``rapid locks``: lists who holds and who awaits each lock, through a running agent."""
 
-from __future__ import annotations
-
 import argparse
 
 from rapid._tools.agent.printable import printable

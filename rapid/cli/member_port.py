@@ -1,7 +1,5 @@
 """Addresses, TLS options and the transport for the commands that query members on their own ports."""
 
-from __future__ import annotations
-
 import argparse
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable

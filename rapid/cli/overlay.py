@@ -1,7 +1,5 @@
 """``rapid overlay``: prints the observers and subjects of any set of endpoints."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

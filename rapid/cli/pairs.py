@@ -1,7 +1,5 @@
 """Converts the ``KEY=VALUE`` arguments of several commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rapid._member.configuration.values import NEXT_PAIR, read_pairs

@@ -1,7 +1,5 @@
 """``rapid release-seat``: drops the seat of a stopped voter that will not return."""
 
-from __future__ import annotations
-
 import argparse
 
 from rapid._member.parsing import parse_address

@@ -1,7 +1,5 @@
 """A client of the admin endpoint of an agent or an application, for the commands that use one."""
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import json

@@ -1,7 +1,5 @@
 """``rapid run``: runs a member, and a command on the one member that owns the work."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import errno

@@ -1,7 +1,5 @@
 """``rapid schedules``: lists, resets and deletes the records of schedules, through a running agent."""
 
-from __future__ import annotations
-
 import argparse
 
 from rapid._tools.agent.printable import printable

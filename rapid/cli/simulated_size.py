@@ -1,7 +1,5 @@
 """Checks that a simulated cluster fits into memory. The size limit of real clusters does not apply."""
 
-from __future__ import annotations
-
 from rapid.errors import RapidError
 
 MEMBER_BYTES = 250
@@ -14,7 +12,7 @@ def check_size(nodes: int) -> str | None:
 
     try:
         machine = read_machine()
-    except (ImportError, OSError, RapidError):  # a simulation needs neither psutil nor /proc
+    except ImportError, OSError, RapidError:  # a simulation needs neither psutil nor /proc
         return None
     memory = max(machine.memory, machine.available)  # the second includes swap
     if nodes * MEMBER_BYTES <= memory:

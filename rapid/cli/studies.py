@@ -1,7 +1,5 @@
 """``rapid simulate conflicts``, ``spectrum``, ``costs``, ``growth`` and ``load``: studies of the protocol."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """``rapid update``: changes the metadata or the vote of a running agent."""
 
-from __future__ import annotations
-
 import argparse
 
 from rapid._tools.agent.metadata import without_marks

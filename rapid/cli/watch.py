@@ -1,7 +1,5 @@
 """``rapid watch``: follows the reports of a running agent."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from typing import NoReturn

@@ -1,7 +1,5 @@
 """Worker processes that share the work of a command."""
 
-from __future__ import annotations
-
 import multiprocessing
 import signal
 import threading
@@ -19,7 +17,7 @@ def pool(processes: int) -> Iterator[ProcessPoolExecutor]:
         with ProcessPoolExecutor(processes, initializer=signal.signal, initargs=ignored) as workers:
             try:
                 yield workers
-            except (KeyboardInterrupt, GeneratorExit):
+            except KeyboardInterrupt, GeneratorExit:
                 # when its processes end, the pool's thread raises an error for futures that are already
                 # cancelled
                 threading.excepthook = _ignore

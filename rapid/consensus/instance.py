@@ -1,7 +1,5 @@
 """One agreement: acceptor, coordinator and learner of one member in one epoch."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Quorum arithmetic (paper section 4.3; Fast Paxos)."""
 
-from __future__ import annotations
-
 
 def tolerance(n: int) -> int:
     """Return F, the number of failed voters that a fast round of ``n`` voters tolerates."""

@@ -1,7 +1,5 @@
 """The statements of voters in one agreement. A bitmap stands for several: bit i is the voter at index i."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from rapid.overlay.cut import CutDigest

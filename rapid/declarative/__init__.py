@@ -3,8 +3,6 @@
 Solving needs the extra ``declarative``; following a plan does not. ``import rapid`` does not load it.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING
 

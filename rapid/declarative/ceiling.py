@@ -3,8 +3,6 @@
 If it cannot improve, the search may stop without opening those decisions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A *decision* is one field of a decided column. A *choice* is a decision with one candidate value.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Chooses the database for a connection or a location. psycopg is imported only where it is used."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import sys

@@ -5,8 +5,6 @@ sqlglot translates between dialects, so it normalises what it parses: ``mod(a, b
 parser, and :func:`restore` puts them back in a form that is written out verbatim.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing

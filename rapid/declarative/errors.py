@@ -1,7 +1,5 @@
 """Errors in policies, in their data, and in solving."""
 
-from __future__ import annotations
-
 from rapid.errors import RapidError
 
 

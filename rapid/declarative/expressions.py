@@ -1,7 +1,5 @@
 """Translates SQL expressions that depend on decisions into the solver's variables and constraints."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 

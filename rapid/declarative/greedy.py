@@ -4,8 +4,6 @@ The algorithm never backtracks, so it is fast but can miss plans in tight cluste
 starting point, and the result when there is no time for a better one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

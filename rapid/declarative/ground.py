@@ -1,7 +1,5 @@
 """Translates the SQL statements of a policy into the solver's variables and constraints (grounding)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from operator import itemgetter
 

@@ -3,8 +3,6 @@
 This defines the meaning of a policy. Every plan of the solver is checked here before it is returned.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Turns the members of a view into rows of the table ``members``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from logging import WARNING

@@ -1,7 +1,5 @@
 """A policy over the tables of a database."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import closing
 from difflib import get_close_matches

@@ -1,7 +1,5 @@
 """Resolves the tables and columns of a statement."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from typing import NoReturn

@@ -4,8 +4,6 @@ SQLite stores ``'40G'`` in an INTEGER column without complaint, ranks it above e
 ``'1,000'`` as 1. A constraint on such values would hold or fail for the wrong reason.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Keeps the placement of a cluster in a database that its members share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 

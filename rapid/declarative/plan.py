@@ -1,7 +1,5 @@
 """The result of solving a policy."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from rapid._base.values import named_in

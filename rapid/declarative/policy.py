@@ -1,7 +1,5 @@
 """Parses the text of a policy into statements."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

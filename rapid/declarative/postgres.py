@@ -1,7 +1,5 @@
 """The interface to tables in PostgreSQL. Needs the extra ``postgres``."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -164,7 +162,7 @@ def connect(url: str, purpose: str) -> Iterator[psycopg.Connection[Any]]:
     """Connect to a server. Errors become :class:`StateError` and never show the URL's password."""
     try:
         options: dict[str, Any] = {**CONNECTION_DEFAULTS, **conninfo_to_dict(url)}
-    except (psycopg.Error, UnicodeError):
+    except psycopg.Error, UnicodeError:
         raise StateError(f"cannot read {purpose}: the PostgreSQL URL is malformed; {ENCODE}") from None
     # libpq ends a password at its first @ or /, and takes the rest for the host, the port and the database
     hosts, port, database = (str(options.get(name, "")) for name in ("host", "port", "dbname"))

@@ -4,8 +4,6 @@ A literal is ``n`` for the Boolean variable n, and ``-n`` for its negation. ``TR
 literals too. Constant subexpressions are folded here and never reach the solver.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar

@@ -3,8 +3,6 @@
 The plan is large and changes only when a shard moves. The progress is small and changes with each request.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Policy statements with resolved names, and helper functions that analyse their expressions."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager

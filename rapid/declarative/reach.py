@@ -3,8 +3,6 @@
 Conditions that depend on decisions are dropped, so the result may have more rows than any one plan uses.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

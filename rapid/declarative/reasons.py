@@ -1,7 +1,5 @@
 """Explains each move of a plan, and undoes unnecessary moves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 
 from rapid.declarative.database import PREFIX

@@ -1,7 +1,5 @@
 """Refuses the constructs that the solver cannot handle, with their place in the policy."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NoReturn
 

@@ -4,8 +4,6 @@ The tables are joined with the choices, and a result row exists if its choices a
 every expression that depends on one row only.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any

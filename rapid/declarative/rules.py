@@ -1,7 +1,5 @@
 """Computes the next plan from the tables, the members and the last plan. It never writes to the database."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds and solves the program for a *scope*: a subset of the decisions, while the others stay fixed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

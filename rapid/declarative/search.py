@@ -1,7 +1,5 @@
 """Searches for a plan until a deadline: first among the decisions that must change, then among more."""
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -373,7 +371,7 @@ class Search:
         for name in names:
             try:
                 scope = self._scope(None, without={*without, name})
-            except (Interrupted, TooLarge):
+            except Interrupted, TooLarge:
                 is_minimal = False
                 break
             if not list(scope.solve(None, (), self._until)) and not scope.is_infeasible:

@@ -1,7 +1,5 @@
 """Solves a program with CP-SAT, in a process that is killed if it overruns its time."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import subprocess
@@ -99,7 +97,7 @@ class _Process:
             worker.send(requests, request)
             while (answer := worker.receive(answers))[0] == "solution":
                 self._answers.put(answer)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             answer = None
         self._answers.put(answer)
 

@@ -1,7 +1,5 @@
 """The interface to tables in SQLite."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager

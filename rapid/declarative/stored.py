@@ -1,7 +1,5 @@
 """The tables in which :class:`rapid.declarative.Placement` records its plans, and their format version."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 from rapid.declarative.database import Database

@@ -1,7 +1,5 @@
 """The tables that a policy reads: their schema, their decided columns, and a copy of their rows."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager

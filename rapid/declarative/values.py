@@ -1,7 +1,5 @@
 """Symbolic values of expressions that depend on decisions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from math import isfinite

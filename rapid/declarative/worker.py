@@ -6,8 +6,6 @@ last for minutes and take gigabytes. A process can be given a memory limit, and 
 This file runs as a script and imports nothing from ``rapid``, so that it starts quickly.
 """
 
-from __future__ import annotations
-
 import marshal
 import os
 import sys

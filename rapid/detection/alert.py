@@ -1,7 +1,5 @@
 """Alerts: the reports of observers about their subjects."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import NamedTuple
 

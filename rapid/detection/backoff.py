@@ -1,7 +1,5 @@
 """The backoff of every repeated message, so that a slow receiver gets fewer messages and not more."""
 
-from __future__ import annotations
-
 DOUBLINGS = 32
 """The bound on the exponent, which keeps it finite after years of repetitions."""
 

@@ -7,8 +7,6 @@
 - A majority of the voters can stand in for observers that have failed with their subject (``Sweep``).
 """
 
-from __future__ import annotations
-
 from rapid.detection.alert import Status
 from rapid.detection.alert_rules import MAX_SWEEPERS
 from rapid.detection.subject_reports import UNREACHABLE, SubjectReports

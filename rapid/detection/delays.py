@@ -23,8 +23,6 @@ Among fewer than K members, a slow minority can be most of one observer's subjec
 the timeouts only if they come from at least half of all members.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from math import inf

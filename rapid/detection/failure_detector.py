@@ -4,8 +4,6 @@ A policy is a frozen value, such as ``ConsecutiveDetector(failures=3)``. Calling
 of one edge.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ proposals. The same holds for a leave. Among few members, a leave that timed out
 could take the quorum with it.
 """
 
-from __future__ import annotations
-
 from rapid.detection.alert import Status
 from rapid.detection.subject_reports import LEAVING, UPDATED, Process
 from rapid.overlay.agreed_values import Value

@@ -3,8 +3,6 @@
 Unlike in the paper, an observer can withdraw its report, so that past faults do not add up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 import xxhash

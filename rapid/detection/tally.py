@@ -1,7 +1,5 @@
 """Stores the alerts of one configuration by subject, and answers who has reported whom."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@
 ``SubjectReports`` explains these three.
 """
 
-from __future__ import annotations
-
 from rapid.detection.credibility import Credibility
 from rapid.detection.subject_reports import Process, SubjectReports
 from rapid.detection.watermarks import IGNORED, STABLE, UNSTABLE, Stability

@@ -1,7 +1,5 @@
 """The three classes into which the watermarks H and L divide the subjects (paper section 4.2)."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 

@@ -1,7 +1,5 @@
 """The channels and groups of one process, for the channel layer."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

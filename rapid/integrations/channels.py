@@ -1,7 +1,5 @@
 """A channel layer for Django Channels that needs no broker. Needs the extra ``channels``."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from math import inf

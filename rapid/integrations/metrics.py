@@ -1,7 +1,5 @@
 """The metrics of a member besides its counters, defined once for Prometheus and OpenTelemetry."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, NamedTuple

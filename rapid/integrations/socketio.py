@@ -1,7 +1,5 @@
 """A client manager for python-socketio that needs no message queue. Needs the extra ``socketio``."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable

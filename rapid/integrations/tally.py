@@ -1,7 +1,5 @@
 """Counts the view changes of a member, for metrics."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 

@@ -3,8 +3,6 @@
 Those frameworks have no place for ``async with``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import inspect

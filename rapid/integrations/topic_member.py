@@ -1,7 +1,5 @@
 """The member of a Channels or Socket.IO adapter. It only sends, without a vote, until it has clients."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable

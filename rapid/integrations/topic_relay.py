@@ -4,8 +4,6 @@ The two exchange pickles over a private pair of sockets, one request at a time. 
 and ends when its socket closes, however its parent has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -5,8 +5,6 @@ ranks it behind all others, and then completes the mark with an update. The mark
 process keeps its metadata when it joins again or moves to another cluster.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import replace

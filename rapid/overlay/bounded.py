@@ -1,7 +1,5 @@
 """A dictionary of bounded size, for anything that peers can make grow."""
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 Key = TypeVar("Key")

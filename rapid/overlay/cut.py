@@ -1,7 +1,5 @@
 """A cut: all changes from one configuration to the next."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from operator import attrgetter

@@ -15,8 +15,6 @@ of a K-regular graph): with K = 10, L = 3 and lambda/2K < 0.45, as it measures, 
 its 25 %.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import cos, pi, sin
 from typing import TYPE_CHECKING

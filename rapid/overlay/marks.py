@@ -1,7 +1,5 @@
 """Marks: the metadata entries whose keys begin with ``rapid.``. They belong to the library."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from rapid.overlay.member import LEVEL_KEY, Member

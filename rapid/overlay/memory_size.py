@@ -1,7 +1,5 @@
 """Estimates the memory, in bytes, of data that peers send, in order to enforce limits."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain
 

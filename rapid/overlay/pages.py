@@ -4,8 +4,6 @@ A configuration shares all pages that a cut does not touch with its predecessor.
 such as the digest, is computed again only for the touched pages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 

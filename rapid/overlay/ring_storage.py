@@ -13,8 +13,6 @@ members build plain lists remove ten plain lists
 ======= ===== =========== ========== ===========
 """
 
-from __future__ import annotations
-
 import sys
 from array import array
 from bisect import bisect_left, bisect_right

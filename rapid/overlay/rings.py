@@ -13,8 +13,6 @@ neighbours' edges. :func:`backward_ring` is our one addition, for small clusters
 :class:`Ring` stands for that sorted list. ``ring_storage.py`` makes it fast in large clusters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import repeat

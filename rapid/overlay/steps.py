@@ -4,8 +4,6 @@ A computation is a generator that yields the work done since its last yield, in 
 and returns its result. The units are counted and not timed, so the steps are the same in every run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator, Sequence
 from typing import Generic, TypeVar
 

@@ -4,8 +4,6 @@
 between. Each step yields the messages that it completes, usually none.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterator, Sequence
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """Encodes the state that a member keeps on disk, in two parts: its configuration, and everything else."""
 
-from __future__ import annotations
-
 from rapid.consensus.statements import Promise
 from rapid.errors import WireError
 from rapid.proto import rapid_pb2 as pb

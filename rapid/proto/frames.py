@@ -1,7 +1,5 @@
 """Frames, the units of a stream. A frame contains several messages, or one piece of a large message."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 

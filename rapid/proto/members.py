@@ -3,8 +3,6 @@
 Building a protobuf object for each member takes five times as long as writing its four fields directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final

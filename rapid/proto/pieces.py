@@ -4,8 +4,6 @@ A piece is an encoded message that contains some of the repeated fields; the fir
 fields, too. ``rapid/proto/assembly.py`` reassembles them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain

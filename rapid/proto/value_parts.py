@@ -1,7 +1,5 @@
 """Agreed values on the wire. A value may be larger than a frame, so it travels as consecutive parts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ anything. The size in bytes is not enough: an entry of metadata may take only si
 submessage two.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sized
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """Applies a decided cut in steps, so that a large one does not block the node's other inputs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

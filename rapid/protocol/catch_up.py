@@ -1,7 +1,5 @@
 """State transfer: requests missed cuts, sends them to others, and compares gossip digests."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from math import inf
 

@@ -1,7 +1,5 @@
 """The state that a member keeps on disk in order to resume as the same member after a restart."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from rapid.consensus.instance import LastVote

@@ -1,7 +1,5 @@
 """A member's events other than views, shared by the protocol core and applications. All are frozen."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

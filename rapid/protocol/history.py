@@ -1,7 +1,5 @@
 """The latest cuts of a cluster, for members that missed them."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from rapid.overlay.cut import Cut

@@ -1,7 +1,5 @@
 """The addresses of present and former members, which this process may trust and contact."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rapid.overlay.configuration import Configuration

@@ -1,7 +1,5 @@
 """The options of a node, as one frozen value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 

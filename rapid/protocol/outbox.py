@@ -1,7 +1,5 @@
 """Collects the outputs of one node, and its counters."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable
 

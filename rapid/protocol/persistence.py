@@ -1,7 +1,5 @@
 """Detects changes of a process's durable state."""
 
-from __future__ import annotations
-
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch

@@ -1,7 +1,5 @@
 """Reasons: texts for people that carry their causes as values, so that code never matches on wording."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 

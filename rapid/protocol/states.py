@@ -3,8 +3,6 @@
 ``steps/`` has the behaviour of each state, and ``transitions.py`` the changes between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 

@@ -1,7 +1,5 @@
 """Finds out whether the cluster needs the vote of a member whose leave is overdue."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 

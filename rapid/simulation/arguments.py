@@ -1,7 +1,5 @@
 """Parses and checks the arguments of a world's methods. Invalid ones raise :class:`ScenarioError`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import isfinite
 from typing import Any

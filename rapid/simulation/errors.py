@@ -1,7 +1,5 @@
 """The errors of the simulator."""
 
-from __future__ import annotations
-
 from rapid.errors import RapidError
 
 

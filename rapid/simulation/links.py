@@ -1,7 +1,5 @@
 """The conditions of directed links between members. All times are in seconds."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import isfinite
 from random import Random

@@ -1,7 +1,5 @@
 """The steps that studies and benchmarks of the simulator share."""
 
-from __future__ import annotations
-
 from rapid.overlay.member import Endpoint
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.world import World

@@ -1,7 +1,5 @@
 """Faults of connections, as firewalls, tunnels, balancers and proxies cause them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import cycle
 

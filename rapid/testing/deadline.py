@@ -1,7 +1,5 @@
 """The deadline of a wait in a test, which flap damping can extend."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import warnings

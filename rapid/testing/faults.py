@@ -1,7 +1,5 @@
 """Defines :class:`Fault`, a planned fault, and :class:`ActiveFault`, a fault in effect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
 from math import inf

@@ -1,7 +1,5 @@
 """A pytest plugin: put ``pytest_plugins = ["rapid.testing.fixtures"]`` in ``conftest.py``."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

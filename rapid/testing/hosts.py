@@ -3,8 +3,6 @@
 Connections run on the library's thread. Tests call :class:`Switch` from their own thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from ipaddress import IPv4Address

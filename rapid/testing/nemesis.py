@@ -1,7 +1,5 @@
 """Chooses random faults, and injects them through the public methods of a virtual network."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The programs that run on the hosts of a virtual network, and how each is stopped and restarted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Waits until the cluster of a virtual network has recovered, and explains why it has not."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from math import inf

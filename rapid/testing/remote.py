@@ -1,7 +1,5 @@
 """A fake database or service on a host of its own, behind the links of a virtual network."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable

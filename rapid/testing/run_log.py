@@ -1,7 +1,5 @@
 """Keeps the extra runs that shrink a failure out of a test's captured log and output."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

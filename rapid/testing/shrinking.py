@@ -1,7 +1,5 @@
 """Finds the fewest faults with which a test still fails in the same way."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """In-memory stand-ins for the parts of ``grpc.aio`` that the transport uses. Networks supply the pipes."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence

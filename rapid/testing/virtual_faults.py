@@ -1,7 +1,5 @@
 """The methods of a virtual network that inject faults into processes, links and clocks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from datetime import datetime

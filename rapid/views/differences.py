@@ -1,7 +1,5 @@
 """Turns a member's changes into the callbacks of ``Cluster.watch``, even across skipped views."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

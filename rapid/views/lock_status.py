@@ -1,7 +1,5 @@
 """The status of a request for a lock."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from rapid._base.values import named_in, public_value

@@ -1,7 +1,5 @@
 """Removals together with the reports that led to them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The state and status of a member, derived from the changes that it was notified of."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum

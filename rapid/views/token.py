@@ -1,7 +1,5 @@
 """Fencing tokens, by which a resource recognises the writes of an old leader."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Self, cast

@@ -1,7 +1,5 @@
 """The status of a work context on one member."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from rapid._base.values import public_value

@@ -1,7 +1,5 @@
 """Makes the mutants of a module, with mutmut's operators."""
 
-from __future__ import annotations
-
 import ast
 import difflib
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ low. It prints the survivors of the chosen modules, or else of those that have c
 The checkout is not changed.
 """
 
-from __future__ import annotations
-
 import argparse
 import pickle
 import subprocess

@@ -4,7 +4,6 @@ A session for each mutant would take a second to start. So the tests are collect
 a fork in which its function has other code. It meets only the tests that reach its statement, fastest first.
 """
 
-from __future__ import annotations
 import __future__
 
 import gc

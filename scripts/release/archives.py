@@ -5,8 +5,6 @@ file times, permissions and time zone, and the wheel a third time without the so
 must be equal to the last byte. And the source distribution must hold every file of the tree.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess
@@ -43,7 +41,7 @@ def tracked(root: Path) -> set[str] | None:
     command = ["git", "-C", str(root), "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     try:
         done = subprocess.run(command, capture_output=True, check=True, text=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
     return {name for name in done.stdout.split("\0") if name and (root / name).exists()}
 

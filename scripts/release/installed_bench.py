@@ -1,7 +1,5 @@
 """``rapid bench`` works outside a checkout: `make check-package` runs this with the installed wheel."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What was installed works: `make check-wheel` runs this with the wheel and nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

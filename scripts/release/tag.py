@@ -4,8 +4,6 @@ With ``--write`` it first sets that version in every file that names it. It impo
 that it works where nothing is installed.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

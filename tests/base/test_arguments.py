@@ -1,7 +1,5 @@
 """Arguments that are not valid are refused at once, by an error that names them and says what to give."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Each counter that is counted is in the registry, and each that is in the registry is counted."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Log records go where the application sends them, and logging never blocks or ends the caller."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import logging

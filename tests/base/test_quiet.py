@@ -3,8 +3,6 @@
 The descriptors are captured, not Python's streams: gRPC's core and the interpreter itself write there.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

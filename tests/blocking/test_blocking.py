@@ -1,7 +1,5 @@
 """The blocking API: the same calls, which wait, and subscribers on threads of their own."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import inspect
@@ -136,7 +134,7 @@ def test_changes_without_an_end_to_the_wait_are_waited_for() -> None:
 
 
 def test_a_generator_that_is_closed_leaves() -> None:
-    def serving() -> Generator[rapid.Endpoint, None, None]:
+    def serving() -> Generator[rapid.Endpoint]:
         with member(a) as b:
             yield b.endpoint
 

@@ -1,7 +1,5 @@
 """``rapid`` and ``rapid agent``: arguments, and what is printed of a change."""
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """``rapid certs``: what it makes is what TLS takes."""
 
-from __future__ import annotations
-
 import ssl
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``rapid demo``: what counts as agreement, and what is shown."""
 
-from __future__ import annotations
-
 import io
 from asyncio.subprocess import Process
 from typing import Any

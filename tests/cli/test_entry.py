@@ -1,7 +1,5 @@
 """The entry point of the command: how an agent's process begins and ends, and which status it has."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

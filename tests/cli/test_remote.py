@@ -1,7 +1,5 @@
 """The commands that talk to a running agent: what they print, and their exit status."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import io

@@ -1,7 +1,5 @@
 """``rapid status`` over real connections. tests/tools/agent/test_diagnosis.py has what it finds."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

@@ -1,7 +1,5 @@
 """Commands whose output has no reader, or no room, and Ctrl-C: they end, and make no fuss."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """The studies of ``rapid simulate``: what they print, draw and refuse."""
 
-from __future__ import annotations
-
 import json
 import sys
 import tracemalloc

@@ -1,7 +1,5 @@
 """Try the library beside the last release and with other dependencies; ``make compat`` runs this."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

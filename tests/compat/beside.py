@@ -1,7 +1,5 @@
 """Whether common packages can be installed beside the library, at the versions that they have without it."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import NamedTuple

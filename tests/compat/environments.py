@@ -1,7 +1,5 @@
 """Virtual environments with the oldest dependencies, the newest, and protobuf of the lines between."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A member that prints each of its views, as JSON, until its standard input ends."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """One cluster of real processes, each with the dependencies of another environment."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from asyncio.subprocess import PIPE, Process

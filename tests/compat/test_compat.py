@@ -1,7 +1,5 @@
 """The checks of ``make compat`` can fail: shown without an index and without processes."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """What a member can do in an agreement, done by the real :class:`Instance`."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 

@@ -25,8 +25,6 @@ What is left out, and why nothing is missed:
 ``test_reduction.py`` compares all this with a search that leaves nothing out but the votes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

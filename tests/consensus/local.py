@@ -4,8 +4,6 @@ Local states are interned, so that each is a small number, and each transition r
 What is left out, and why nothing is missed, is argued in ``exhaustive.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import combinations, groupby

@@ -1,7 +1,5 @@
 """Planted bugs: each a subclass of the real instance with one rule broken."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from rapid.consensus.instance import Instance, LastVote, pick_value

@@ -5,8 +5,6 @@ of each body when it will; nothing is forgotten, and no two members are taken fo
 has no effect on any act is left out: votes, and promises to whom does not coordinate their rank.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import combinations

@@ -1,7 +1,5 @@
 """What must hold in every state of an agreement, and of every single act of a member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum
 

@@ -1,7 +1,5 @@
 """All interleavings of small agreements, and proof that the search sees planted bugs."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.consensus.instance import Instance

@@ -1,7 +1,5 @@
 """The rules of agreement, each with a test that fails without it (Fast Paxos; paper section 4.3)."""
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 import pytest

@@ -1,7 +1,5 @@
 """The coordinator's choice against Fast Paxos's rule as it is written, which looks at every quorum."""
 
-from __future__ import annotations
-
 from itertools import combinations, combinations_with_replacement
 from random import Random
 

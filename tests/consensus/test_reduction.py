@@ -1,7 +1,5 @@
 """The exhaustive search finds all that a plain one finds, though it leaves states out."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """Small agreements in which voters start again from their disks between any two steps."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.consensus.instance import Instance

@@ -1,7 +1,5 @@
 """A PostgreSQL server for the tests that are marked ``postgres``."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

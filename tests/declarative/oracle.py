@@ -5,8 +5,6 @@ over the rows. Of the placements that satisfy all, the best is the one with the 
 the highest second one, and so on.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """Random policies and random small tables to apply them to."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from hypothesis import strategies as st

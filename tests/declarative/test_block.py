@@ -1,7 +1,5 @@
 """The leader publishes plans in views, and all members work by them."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sqlite3

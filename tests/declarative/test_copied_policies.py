@@ -1,7 +1,5 @@
 """The example policies, each alone and any of them together, against trying every placement."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Solving ends at its deadline and in bounded memory, for loads and capacities of any magnitude."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

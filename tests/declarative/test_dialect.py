@@ -1,7 +1,5 @@
 """Each expression of a policy has the value that SQLite gives its original text."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """What is wrong with a policy or its tables is said, with its place."""
 
-from __future__ import annotations
-
 import pickle
 import sqlite3
 import tracemalloc

@@ -1,7 +1,5 @@
 """A plan is at least as good as that of a greedy program, however little time there is."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from unittest.mock import patch
 

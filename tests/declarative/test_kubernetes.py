@@ -1,7 +1,5 @@
 """The policies of a Kubernetes scheduler in SQL, as DCM has them, against trying every placement."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A policy means what its queries mean in SQLite, for the tables as they are at one time."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Ordinary mistakes in policies, tables and metadata are accepted or named, never misread."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections import Counter

@@ -1,7 +1,5 @@
 """Plans equal what trying everything finds, for random policies and tables."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """What members learn of a placement: for each view one answer that never changes."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import sqlite3

@@ -1,7 +1,5 @@
 """The placement of each view is written once, with the token of the newest leader."""
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 from collections.abc import Iterator

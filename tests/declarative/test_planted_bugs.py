@@ -1,7 +1,5 @@
 """Bugs that comparing thousands of random policies with trying everything has to find."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The tables in a real PostgreSQL server. Run by ``make postgres``."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """The solver gets a program that allows the placements of the policy, each with its worth, and no others."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from contextlib import closing

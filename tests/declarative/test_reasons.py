@@ -1,7 +1,5 @@
 """Each move has a reason in words, and there is none without."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Tables with several decisions, in the shapes that applications give them."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import sqlite3

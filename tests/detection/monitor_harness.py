@@ -1,7 +1,5 @@
 """One monitor in virtual time, and subjects that answer as they are told to."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The reason that an alert gives for a faulty edge."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

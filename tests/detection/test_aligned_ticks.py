@@ -1,7 +1,5 @@
 """Members that know a common instant probe together, and detection does not depend on that instant."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """The cut detector against a slow, obvious oracle (paper section 4.2)."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

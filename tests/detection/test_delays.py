@@ -1,7 +1,5 @@
 """The account of delay: a lag that fades with time, and late answers that are queueing or the network's."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

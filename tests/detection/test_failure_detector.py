@@ -1,7 +1,5 @@
 """Each failure detector against a slow, obvious oracle, and what its description refuses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import FrozenInstanceError
 from itertools import accumulate, pairwise, takewhile

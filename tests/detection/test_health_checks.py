@@ -1,7 +1,5 @@
 """Health checks of the application: a probe succeeds when both the ack and the check do."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

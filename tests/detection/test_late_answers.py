@@ -1,7 +1,5 @@
 """Late answers of most subjects show an overloaded machine, which more probes would only make worse."""
 
-from __future__ import annotations
-
 import pytest
 
 from .monitor_harness import Bench

@@ -1,7 +1,5 @@
 """When edges are probed, and when their subjects are found faulty."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from itertools import pairwise

@@ -5,8 +5,6 @@ detector, its health check, its descriptors or its links may be broken, so it ma
 and any of its observers may report it. Nobody else is reported by anybody.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain, combinations
 from random import Random

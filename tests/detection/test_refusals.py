@@ -1,7 +1,5 @@
 """A refused connection shows that the process is gone; silence does not."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from math import inf
 from random import Random

@@ -1,7 +1,5 @@
 """Whom a member reports that was restarted itself: others may be starting as well."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from math import inf
 

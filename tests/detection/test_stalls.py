@@ -1,7 +1,5 @@
 """A member does not count its own stalls as failures of its subjects."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

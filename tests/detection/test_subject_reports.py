@@ -1,7 +1,5 @@
 """Which reports count, one rule at a time; test_cut_detector.py compares them with an oracle."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status

@@ -1,7 +1,5 @@
 """Which reports the cut detector takes, and what those of voters that probe a member themselves add."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

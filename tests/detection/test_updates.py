@@ -1,7 +1,5 @@
 """Reports of updates in the cut detector, beside those of joins and removals."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

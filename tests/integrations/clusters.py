@@ -1,7 +1,5 @@
 """Small clusters on this machine, and what the guides say of them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A member for the life of an application, served by FastAPI and by Starlette."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import signal

@@ -1,7 +1,5 @@
 """Calls that are spread over the members of the newest view, by real servers."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """When a member is live, and when it is ready."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -1,7 +1,5 @@
 """Whoever does not ask for an integration does not pay for it, and need not have installed it."""
 
-from __future__ import annotations
-
 import ast
 import pkgutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The events in the log are those of the tables in the reference: people search for them."""
 
-from __future__ import annotations
-
 import logging
 import re
 from pathlib import Path

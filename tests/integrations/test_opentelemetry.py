@@ -1,7 +1,5 @@
 """A member's metrics and spans, as the OpenTelemetry SDK takes them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 

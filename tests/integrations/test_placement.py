@@ -1,7 +1,5 @@
 """The example of placement: each shard has one worker at a time, where the policy wants it."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sqlite3

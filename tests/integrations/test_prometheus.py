@@ -1,7 +1,5 @@
 """A member's metrics, as Prometheus reads them."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

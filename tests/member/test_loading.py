@@ -1,7 +1,5 @@
 """Modules are loaded only by members that use them, since each costs time and memory."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.markers import SLOW

@@ -1,7 +1,5 @@
 """``rapid overlay``: what it prints, and what it says to bad input."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import json

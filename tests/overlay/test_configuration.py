@@ -1,7 +1,5 @@
 """Rings, observers and subjects of a configuration, and the next configuration by a cut."""
 
-from __future__ import annotations
-
 import random
 from array import array
 from collections import Counter

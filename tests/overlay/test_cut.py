@@ -1,7 +1,5 @@
 """A cut is named by all of its contents and by nothing else."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """The observer graph's spectrum against known and brute-force ones, and its drawing."""
 
-from __future__ import annotations
-
 import sys
 from itertools import combinations
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """The rings, observers and subjects against those of the protocol's original implementation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

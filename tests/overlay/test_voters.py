@@ -1,7 +1,5 @@
 """Members that vote and members that do not, and cuts that update them, against a slow and obvious oracle."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The wire format of messages: every message survives it, and anything else is rejected."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Any

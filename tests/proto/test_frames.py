@@ -1,7 +1,5 @@
 """Frames hold many messages, or a piece of a large one; anything else is rejected."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Any

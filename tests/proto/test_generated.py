@@ -1,7 +1,5 @@
 """The generated files are those of the committed definition."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

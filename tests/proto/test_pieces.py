@@ -1,7 +1,5 @@
 """Large messages in pieces: each piece is decoded by itself, and together they give the message."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Agreed values on the wire: whole, and in pieces that fit a frame."""
 
-from __future__ import annotations
-
 from collections import deque
 from random import Random
 

@@ -1,7 +1,5 @@
 """The values inside messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.errors import WireError

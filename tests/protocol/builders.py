@@ -1,7 +1,5 @@
 """Builds nodes and contexts from keyword options."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 from typing import Any

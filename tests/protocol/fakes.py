@@ -1,7 +1,5 @@
 """Processes that do not exist, and what is told of them."""
 
-from __future__ import annotations
-
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member

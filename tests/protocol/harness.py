@@ -1,7 +1,5 @@
 """A few nodes in virtual time, with links that can be cut. For tests of the protocol alone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

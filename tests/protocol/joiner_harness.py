@@ -1,7 +1,5 @@
 """One joiner in virtual time, among seeds that do as they are told."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

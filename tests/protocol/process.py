@@ -1,7 +1,5 @@
 """One node without any other: what it is told, and what it puts out."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """A network whose messages are rewritten on their way, and processes that end when they are done."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """One node in each of its states, brought there by messages."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

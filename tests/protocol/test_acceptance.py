@@ -1,7 +1,5 @@
 """Which messages are accepted, from whom and when: a member installs only views that it requested."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import get_args
 

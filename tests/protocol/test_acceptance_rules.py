@@ -1,7 +1,5 @@
 """The rules of acceptance as a table: the state of a process, a header, and the reason for a refusal."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Callable

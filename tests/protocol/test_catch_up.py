@@ -1,7 +1,5 @@
 """Catching up with later views: requests, gossip that is kept meanwhile, and the size of answers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -1,7 +1,5 @@
 """What the parts of a node share: who this process is, whom it knows, and what it puts out."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """The last cuts, for members that missed them."""
 
-from __future__ import annotations
-
 from rapid.overlay.cut import Cut
 from rapid.protocol.history import History
 

@@ -1,7 +1,5 @@
 """The steps by which one member leaves, without the node around them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 from random import Random

@@ -1,7 +1,5 @@
 """What a member does with decisions, gossip, and the wishes of itself and others."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The header of a message has all that decides whether it is accepted."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.overlay.member import ClusterId

@@ -1,7 +1,5 @@
 """Whole nodes in virtual time: joins, crashes, departures and invalid messages."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from functools import partial

@@ -1,7 +1,5 @@
 """What each call of a node promises, for one node without any other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Which attempt to join a message belongs to, and what a new attempt knows."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The states of a process outside a cluster."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from rapid.protocol.join.join_timer import JoinTimer

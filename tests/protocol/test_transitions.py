@@ -1,7 +1,5 @@
 """How a node goes from one state to the next."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

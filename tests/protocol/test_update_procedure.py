@@ -1,7 +1,5 @@
 """A member asks for its update again and again, since messages may be lost and voters may have failed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from rapid.overlay.configuration import Configuration

@@ -1,7 +1,5 @@
 """Clusters of a few voters and a fleet without a vote. For tests of the protocol in the simulator."""
 
-from __future__ import annotations
-
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.settings import Settings

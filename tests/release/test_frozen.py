@@ -1,7 +1,5 @@
 """Frozen programs: the package's modules are in an archive, without data files or metadata."""
 
-from __future__ import annotations
-
 import ast
 import subprocess
 import zipfile

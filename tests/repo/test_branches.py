@@ -1,7 +1,5 @@
 """What ``make coverage`` prints of a report, and by which share of the branches it judges."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from scripts.branches import summary

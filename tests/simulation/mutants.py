@@ -3,8 +3,6 @@
 Most are mistakes that real implementations of this protocol have made.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ Every function returns its world at the end of the scenario. It raises
 :class:`~rapid.simulation.InvariantViolation` when the cluster does not react as it must.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Measures how much state a node holds."""
 
-from __future__ import annotations
-
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Member

@@ -1,7 +1,5 @@
 """What leases cost: few messages, also after the network was slow for a while."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.protocol.messages import LeaseMessage, Message

@@ -1,7 +1,5 @@
 """Each rule of docs/internals/ownership.md, broken by a planted bug, which a test or a random world finds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -3,8 +3,6 @@
 Each check passes without the bug: what it finds is what was planted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

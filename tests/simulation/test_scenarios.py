@@ -1,7 +1,5 @@
 """The paper's scenarios at sizes for every day; the paper's own sizes are marked ``verify``."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.simulation import ScenarioError

@@ -1,7 +1,5 @@
 """Small worlds lower the protocol's thresholds, and so take the paths of large clusters."""
 
-from __future__ import annotations
-
 import ast
 from itertools import count, islice
 from pathlib import Path

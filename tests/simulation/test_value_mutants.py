@@ -1,7 +1,5 @@
 """Each rule of agreed values, broken by a planted bug that a random world or a directed test finds."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues

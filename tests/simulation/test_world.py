@@ -1,7 +1,5 @@
 """The world itself: what it can do to members, and that it does the same each time."""
 
-from __future__ import annotations
-
 import os
 import pickle
 from collections.abc import Callable

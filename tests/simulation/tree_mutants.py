@@ -1,7 +1,5 @@
 """Planted bugs in the trees of sponsors and of the convergecast; see mutants.py."""
 
-from __future__ import annotations
-
 from math import inf
 
 from rapid.protocol.admission.cohort import SponsorTrees

@@ -3,8 +3,6 @@
 Each function breaks one rule, in every process, until ``plant`` is undone: see ``mutants.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The few combinations of parameters that show each value of each of them: see the mark ``each_value``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Mapping
 

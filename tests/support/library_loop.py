@@ -1,7 +1,5 @@
 """Runs a test's coroutine where the runtime lives: gRPC wants a loop that is not closed under it."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import Callable, Coroutine

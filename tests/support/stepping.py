@@ -1,7 +1,5 @@
 """Virtual time for harnesses that interleave scheduled calls with timers of their own."""
 
-from __future__ import annotations
-
 from heapq import heappop
 from math import inf
 

@@ -1,7 +1,5 @@
 """Of many combinations the ordinary run has few, and each value is in one of them."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """A test in virtual time never passes by accident, and a thread ends it at once."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Each fault ends by itself, links lose packets as TCP does, and programs stop and restart."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import combinations
 from math import inf

@@ -1,7 +1,5 @@
 """Users test their own work on an in-process network."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import defaultdict

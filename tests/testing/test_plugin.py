@@ -1,7 +1,5 @@
 """A user's pytest runs a test in virtual time over many seeds, and says how to repeat one that fails."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """One call injects random faults, and a failure is reported with the fewest of them."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from itertools import combinations, count

@@ -1,7 +1,5 @@
 """Users test their own work in virtual time: each fault does what it does to a real process."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import random

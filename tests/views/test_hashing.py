@@ -1,7 +1,5 @@
 """The owners of keys: few keys move, shares follow the weights, and replicas are in different zones."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter

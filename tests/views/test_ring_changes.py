@@ -1,7 +1,5 @@
 """What moves to a member and from it with each view."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The status of a member follows from its changes."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid import (

@@ -1,7 +1,5 @@
 """The fencing token and the leader of a view."""
 
-from __future__ import annotations
-
 import itertools
 import operator
 import random

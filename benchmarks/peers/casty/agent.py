@@ -1,7 +1,5 @@
 """One member of a casty cluster as a process; the contract is in ../README.md."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 

@@ -4,8 +4,6 @@ A member is an ephemeral node, and the view is the list of these nodes. ``--seed
 ``--listen`` is only the member's name: the process opens no port.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 

@@ -3,8 +3,6 @@
 It stops as soon as its client is not connected, which kazoo's documentation recommends.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import threading

@@ -3,8 +3,6 @@
 Prints a line once it serves, and exits with status 0 at SIGTERM. All its files are in ``--data``.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

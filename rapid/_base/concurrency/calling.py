@@ -5,8 +5,6 @@ leaves that task marked as cancelled. So neither a ``CancelledError`` nor ``canc
 that the library should stop. A caller checks its own state instead, or a task that runs no application code.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from inspect import isawaitable

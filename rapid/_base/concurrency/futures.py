@@ -1,7 +1,5 @@
 """Futures that several threads wait for, and that several events may complete."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress

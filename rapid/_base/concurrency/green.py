@@ -4,8 +4,6 @@ Both run many *greenlets* on one thread, under a scheduler, the *hub*. A greenle
 or it stops all others. Its sockets work only on the thread of that hub.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

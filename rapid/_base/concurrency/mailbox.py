@@ -1,7 +1,5 @@
 """Passes work to an event loop on another thread, with one wake-up for a whole batch."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -4,8 +4,6 @@ freezegun, gevent and eventlet replace attributes of the standard modules. The l
 those modules, which are not in ``sys.modules``, so it needs to know neither the patches nor their order.
 """
 
-from __future__ import annotations
-
 import builtins
 import os
 from importlib import import_module

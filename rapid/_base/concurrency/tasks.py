@@ -1,7 +1,5 @@
 """Holds tasks, to which an event loop has only weak references, and deals with their cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Coroutine

@@ -4,8 +4,6 @@ Threads are daemons, and begin with an empty context. Loops use the system's clo
 caller's event loop and signal wake-up alone. ``tests/test_architecture.py`` forbids other ways.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterator

@@ -1,7 +1,5 @@
 """Events, queues and waits that work between threads and greenlets. All blocking waits use them."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections import deque

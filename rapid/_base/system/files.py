@@ -4,8 +4,6 @@ On each system, a lock belongs to one opening of a file, and lasts until it is r
 ended. docs/internals/ownership.md has the sources for Windows, under "With a directory".
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -4,8 +4,6 @@ SQLite uses POSIX locks, which a process loses when any part of it closes the fi
 it for a backup. Linux's open file description locks have no such flaw, and they exclude POSIX locks too.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

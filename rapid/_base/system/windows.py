@@ -1,7 +1,5 @@
 """The calls of Windows that the standard library lacks. All raise OSError."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

@@ -15,8 +15,6 @@ new one. A member therefore:
 These are the rules **Session**, **Tenure**, **Stop** and **Withdraw** of docs/internals/lock-proof.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -1,7 +1,5 @@
 """Keeps a context's offer in the views while it may hold locks, so the grantor can skip all other members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TYPE_CHECKING

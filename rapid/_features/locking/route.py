@@ -1,7 +1,5 @@
 """The route from the grantor to one member: the direct link or, while that fails, a relaying member."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The grantor's table: who holds each lock, and who waits for it in which order."""
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field

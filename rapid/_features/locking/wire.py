@@ -4,8 +4,6 @@ Each is a JSON array of its fields, in their order here. These bytes are release
 fields, which readers ignore, and any other change needs another service name.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The published messages that some listener has not confirmed yet."""
 
-from __future__ import annotations
-
 from rapid._base.concurrency.originals import Lock
 
 OVERHEAD = 128

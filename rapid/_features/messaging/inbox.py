@@ -1,7 +1,5 @@
 """Receives published messages: orders them, drops repeated ones, and notices those that may be lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Container, Iterator

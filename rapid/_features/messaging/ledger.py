@@ -4,8 +4,6 @@ A block that has ended cannot reveal that its last messages were lost. So listen
 on the library's thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Container
 from contextlib import suppress

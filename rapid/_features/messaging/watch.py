@@ -12,8 +12,6 @@ So a listener that lacks a message always gets an alarm. If working links betwee
 sender, the sender's alarm reaches it. Otherwise some listener that it is connected to has a silent neighbour.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from heapq import nlargest

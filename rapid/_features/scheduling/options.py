@@ -1,7 +1,5 @@
 """Checks the arguments of a schedule, and creates its ticks."""
 
-from __future__ import annotations
-
 from datetime import tzinfo
 from logging import WARNING
 

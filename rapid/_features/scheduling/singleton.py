@@ -1,7 +1,5 @@
 """The singleton whose owner runs a schedule."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from rapid._features.work.singleton import singleton

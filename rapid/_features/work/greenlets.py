@@ -5,8 +5,6 @@ coroutine handles an exception meanwhile, and a suspended greenlet does not show
 handler keeps the exception alive, so a weak reference tells when the handler has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The owner's side of calls to an item: runs the application's ``handle`` under the item's lease."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Generic

@@ -1,7 +1,5 @@
 """A planned hand-off: finish the calls, drain, stop, save, and pass the item to its next owner."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from math import inf

@@ -1,7 +1,5 @@
 """Tasks that were started by exclusive work, but that the owner does not wait for when the work ends."""
 
-from __future__ import annotations
-
 import asyncio
 from weakref import WeakSet
 

@@ -1,7 +1,5 @@
 """Lets synchronous code use an async context manager, by running it on a new thread and event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future

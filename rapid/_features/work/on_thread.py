@@ -1,7 +1,5 @@
 """Runs the application's blocking functions on threads, and turns a cancellation into a ``stop`` event."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable, Iterable

@@ -5,8 +5,6 @@ So an item serves the nested calls of each chain that is no younger than the cha
 then wait only for items with older chains, which rules out a cycle, and new chains cannot prolong a move.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import Context, ContextVar
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Delays each view change until the application's placement function has assigned the shards for it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """The arguments with which singletons and shards call the application's functions."""
 
-from __future__ import annotations
-
 from rapid._base.callables import require_function
 
 _ARGUMENTS = {

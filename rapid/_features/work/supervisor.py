@@ -16,8 +16,6 @@ The supervisor therefore keeps one :class:`Term` for each item that this member 
 docs/internals/ownership.md states the rules exactly, and proves them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Collection, Coroutine

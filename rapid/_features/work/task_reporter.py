@@ -1,7 +1,5 @@
 """Counts and logs the tasks that outlive exclusive work."""
 
-from __future__ import annotations
-
 from logging import WARNING
 from math import inf
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Cancelling ``asyncio.to_thread`` does not stop the thread. An application closes
 and closing a SQLite connection that a thread uses crashes Python.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Wakes the tasks that wait for a condition to change."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from math import inf

@@ -1,7 +1,5 @@
 """A guard's record of each task, and the interface of the term or lock body that owns the guard."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The options of a member, and the arguments of the :class:`rapid.Cluster` that they describe."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The self-check of an agent: an HTTP request to the service beside it."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from http.client import HTTPConnection, HTTPSConnection, InvalidURL
 from string import punctuation

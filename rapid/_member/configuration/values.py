@@ -3,8 +3,6 @@
 Each reader takes text or a typed value, and raises ValueError with the cause.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

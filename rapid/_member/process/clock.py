@@ -1,7 +1,5 @@
 """The clocks of the running code's :mod:`~rapid._member.process.environment`."""
 
-from __future__ import annotations
-
 from rapid._member.process.environment import environment
 
 __all__ = ["clock", "wall_clock_ns"]

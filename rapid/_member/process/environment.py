@@ -4,8 +4,6 @@ In production that is the machine. :mod:`rapid.testing` gives each virtual proce
 and a context variable tells which one the running code belongs to.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

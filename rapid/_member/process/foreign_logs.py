@@ -1,7 +1,5 @@
 """Relays what gRPC and asyncio log on the library's thread, so that no handler can block it."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Imports the runtime without blocking the application's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """Runs the event loop of all members of a process, on a thread of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os
@@ -110,7 +108,7 @@ class LoopThread:
         while not self._stopped:
             try:
                 self._loop.run_forever()
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 # these exceptions stop run_forever(); the callbacks that were due run when it is called again
                 log.exception(EXIT_CONTAINED)
         self._stopped = False

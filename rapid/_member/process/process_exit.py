@@ -1,8 +1,6 @@
 """Ends members with their process. Those without a state file leave, so that the others need not detect a
 failure."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

@@ -1,7 +1,5 @@
 """The parts of a member's status that cannot be derived from its views and other published changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from rapid.overlay.member import Endpoint

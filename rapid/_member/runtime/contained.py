@@ -1,7 +1,5 @@
 """Contains exceptions that code of the application raises when the library calls it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from logging import WARNING

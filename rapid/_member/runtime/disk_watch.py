@@ -1,7 +1,5 @@
 """Times the writes of the state file. Each blocks the library's thread, and so all its members."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import Counter, deque

@@ -1,7 +1,5 @@
 """Lets features send their last messages before this member leaves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 

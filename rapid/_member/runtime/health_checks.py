@@ -1,7 +1,5 @@
 """Runs the application's health check for the members that this one monitors."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable

@@ -1,8 +1,6 @@
 """Lets probes overtake the other messages of a busy member, so that a backlog does not look like a
 failure."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable
 

@@ -1,7 +1,5 @@
 """Records a member's recent alerts, removals and evictions, to explain them to operators."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace

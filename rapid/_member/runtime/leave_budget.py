@@ -1,7 +1,5 @@
 """The time that a stopping member has for its leave."""
 
-from __future__ import annotations
-
 from logging import WARNING
 from math import inf
 from typing import NamedTuple

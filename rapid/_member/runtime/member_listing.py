@@ -1,7 +1,5 @@
 """Lists the members of one view with their metadata, for ``rapid members``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Implements :class:`rapid._member.runtime.services.Services`, which documents the methods."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Coroutine
 from functools import cached_property

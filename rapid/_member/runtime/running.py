@@ -1,7 +1,5 @@
 """The interface of a running member to the lease client and the agreed values. Tests substitute a fake."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:

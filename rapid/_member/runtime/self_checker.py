@@ -1,7 +1,5 @@
 """Runs the application's check of its own member at intervals."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable

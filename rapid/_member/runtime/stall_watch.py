@@ -1,7 +1,5 @@
 """Records why the library's thread was delayed: by a busy interpreter, a slow disk or a suspension."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections import Counter

@@ -1,7 +1,5 @@
 """The file in which a member keeps its state, so that it can resume as the same member after a restart."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 from collections.abc import Iterator

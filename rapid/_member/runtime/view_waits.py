@@ -1,7 +1,5 @@
 """Lets many tasks wait for views through one reader, so that a view wakes only the tasks that it matches."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

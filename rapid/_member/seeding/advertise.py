@@ -1,7 +1,5 @@
 """Finds the address that a member advertises with ``advertise="auto"``."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -5,8 +5,6 @@ one JSON object on each line; later lines add a node id, or change whether the m
 touches its file at each ``HEARTBEAT``, because a suspended process keeps its lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging
@@ -90,7 +88,7 @@ class _Entry:
             node_ids = [NodeId.parse(one) for one in fields.get("node_ids", ())]
             if "endpoint" in fields:
                 Endpoint.parse(fields["endpoint"])
-        except (EndpointError, ValueError, TypeError, AttributeError, RecursionError):
+        except EndpointError, ValueError, TypeError, AttributeError, RecursionError:
             return False
         self.node_ids += node_ids
         self.fields |= fields

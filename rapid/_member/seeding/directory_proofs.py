@@ -3,8 +3,6 @@
 docs/internals/ownership.md has the rules, under "With a directory".
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from math import ceil, inf

@@ -1,7 +1,5 @@
 """Resolves the host names in a witness's list to the addresses of replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """The names and addresses of this machine, whose own name Debian and Ubuntu map to 127.0.1.1."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Iterable, Sequence
@@ -95,7 +93,7 @@ async def resolve_host(host: str, look_up: LookUp | None = None) -> list[str]:
     try:
         found = await (look_up or resolver.getaddrinfo)(host, 0)
         return list(dict.fromkeys(str(each[0]) for *_, each in found))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
 
 

@@ -5,8 +5,6 @@ itself and in each folder above it, so a deleted directory hides nobody. No data
 can wait for such a lock, because a folder cannot be locked for writing.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs the program of :func:`rapid.discovery.command`."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Sequence

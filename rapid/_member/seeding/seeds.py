@@ -1,7 +1,5 @@
 """Looks up the seeds: calls the provider and resolves host names, at every attempt to join."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -1,7 +1,5 @@
 """Looks up SRV records, and the addresses of their targets. Needs dnspython."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import suppress

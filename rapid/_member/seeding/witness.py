@@ -1,7 +1,5 @@
 """Polls a witness for its list of replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections import Counter

@@ -1,7 +1,5 @@
 """Lists, resets and deletes the records of schedules, from any member."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from datetime import UTC

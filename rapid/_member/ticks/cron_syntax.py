@@ -1,7 +1,5 @@
 """Reads a cron expression as people copy it from a crontab or a manifest."""
 
-from __future__ import annotations
-
 import re
 from typing import Never
 

@@ -1,7 +1,5 @@
 """Lets members ask each other for their wall-clock time, and for the job that each has for a schedule."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterable, Sequence

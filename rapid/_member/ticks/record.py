@@ -1,7 +1,5 @@
 """The agreed value that records which ticks of a schedule have started, and pure functions that update it."""
 
-from __future__ import annotations
-
 import json
 from functools import lru_cache
 from typing import NamedTuple

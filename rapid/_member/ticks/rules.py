@@ -1,7 +1,5 @@
 """The ticks of a schedule, as whole microseconds since the Unix epoch."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
@@ -124,7 +122,7 @@ def read_rule(rule: str) -> Ticks | None:
             return PeriodicTicks(float(rule.split()[1]))
         expression, _, zone = rule.rpartition(" ")
         return CronTicks(expression, load_zone(zone if zone == "UTC" else zone.removeprefix("UTC")))
-    except (SettingsError, ValueError):
+    except SettingsError, ValueError:
         return None
 
 

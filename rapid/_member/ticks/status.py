@@ -1,7 +1,5 @@
 """The status of a schedule in its cluster."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Time zones of schedules: by name, or any ``tzinfo``."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo

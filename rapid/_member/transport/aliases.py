@@ -5,8 +5,6 @@ ever meet that process, which may be itself. So it connects anew for each questi
 same process has answered many times.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ carries a deadline for the server alone gets an answer from any running process.
 because a TLS handshake does need the GIL.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Limits the number of connections and streams by the file descriptors of the process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import Counter

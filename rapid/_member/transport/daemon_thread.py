@@ -1,7 +1,5 @@
 """Calls functions that may hang on threads that do not delay the end of the process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

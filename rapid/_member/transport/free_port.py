@@ -1,7 +1,5 @@
 """Finds out why an address cannot be bound, before gRPC tries it."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import sys

@@ -4,8 +4,6 @@ gRPC ignores options that it does not know, and some do less than their names sa
 tests/member/transport/test_grpc_options.py observes their effects, with the oldest and the newest grpcio.
 """
 
-from __future__ import annotations
-
 from rapid._member.transport.capacity import MAX_CONNECTIONS
 from rapid.settings import Settings, stretch
 

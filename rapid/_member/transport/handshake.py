@@ -1,7 +1,5 @@
 """Explains connections that end before a stream opens: by a difference in TLS, or for another cause."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Sequence
@@ -61,7 +59,7 @@ async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, 
             answer = await _say_hello(addresses, port)
     except ConnectionRefusedError:  # the process ended while the first connection was opening
         return REFUSED
-    except (OSError, ImportError):  # also a timeout, or a Python without ssl
+    except OSError, ImportError:  # also a timeout, or a Python without ssl
         return CLOSED_UNEXPLAINED
     if answer not in _TLS_RECORDS:
         return Reason(f"{_FAILED}: it does not speak TLS", Cause.TLS) if answer and secure else CLOSED

@@ -1,7 +1,5 @@
 """Warns when protobuf runs without compiled code: it has no such wheels for musl and free-threaded Python."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from google.protobuf.internal import api_implementation

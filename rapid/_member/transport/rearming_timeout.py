@@ -1,7 +1,5 @@
 """A timeout for an operation that is repeated often."""
 
-from __future__ import annotations
-
 import asyncio
 from types import TracebackType
 

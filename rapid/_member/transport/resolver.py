@@ -4,8 +4,6 @@ gRPC's own resolver ignores the name services of the system and some of its file
 by a name to which gRPC cannot open a stream.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter

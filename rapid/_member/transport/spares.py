@@ -5,8 +5,6 @@ later than the failure detector reports the peer. The *spare* stream races the s
 get an answer stays. The detector never waits for the race, so a dead host is found as soon as without it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid._member.transport.outbound_stream import Dialler, OutboundStream

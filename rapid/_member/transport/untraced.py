@@ -5,8 +5,6 @@ Their interceptors expect short calls: they break a member's streams, or keep a 
 modules that define the factories keep the originals, whichever library was imported first.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Addresses of an agent's admin endpoint, for the agent and its clients."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 from urllib.parse import quote

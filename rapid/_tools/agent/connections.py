@@ -1,7 +1,5 @@
 """Connections to the admin endpoint, with limits on their number and on slow clients."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """Carries out the queries and commands of the admin endpoint on a member."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Mapping

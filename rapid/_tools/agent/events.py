@@ -1,7 +1,5 @@
 """A stream of reports for any number of readers on any event loops. Each reads at its own speed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator

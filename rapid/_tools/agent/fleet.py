@@ -1,7 +1,5 @@
 """Runs many agents as processes on this machine: starts them, waits for their reports, and ends them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -3,8 +3,6 @@
 :mod:`rapid.cli.fork_server` is that process, and describes the requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,7 +1,5 @@
 """Prints the library's log on standard error, for the commands that run a member."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import time

@@ -1,7 +1,5 @@
 """Separates the metadata of an application from the entries that the library adds."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from rapid.overlay.member import SENDER_KEY, SICK

@@ -1,7 +1,5 @@
 """Non-blocking standard output and standard error, so that a slow reader never delays a member."""
 
-from __future__ import annotations
-
 import io
 import os
 import select

@@ -1,7 +1,5 @@
 """The web page of the admin endpoint: one HTML document, assembled from the files of this package."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from functools import cache
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Reads the tables of ``rapid.declarative.Placement``, without the solver's packages."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """Escapes text from other members, so that it cannot control a terminal or begin a new line."""
 
-from __future__ import annotations
-
 import re
 
 

@@ -1,7 +1,5 @@
 """Keeps the history and the stream of events that the admin endpoint serves."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

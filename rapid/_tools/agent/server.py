@@ -1,7 +1,5 @@
 """Serves an ASGI application on the caller's event loop, inside an ``async with`` statement."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket
@@ -36,7 +34,7 @@ EXHAUSTED = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 class _Server(uvicorn.Server):
     @contextmanager
-    def capture_signals(self) -> Generator[None, None, None]:
+    def capture_signals(self) -> Generator[None]:
         """Install no signal handlers, unlike uvicorn: the program handles signals itself."""
         yield
 

@@ -1,7 +1,5 @@
 """Handles the signals that end an agent."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

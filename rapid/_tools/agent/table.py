@@ -1,7 +1,5 @@
 """Formats text tables with headers, and with styles on a terminal."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

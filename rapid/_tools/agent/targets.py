@@ -1,7 +1,5 @@
 """Lists the members of a view in the format of Prometheus's HTTP service discovery."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

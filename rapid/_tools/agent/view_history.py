@@ -1,7 +1,5 @@
 """The recent views of a member, and the reports that led to each removal."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence

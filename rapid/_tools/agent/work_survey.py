@@ -1,7 +1,5 @@
 """Queries which exclusive work each member runs, and shares the result among the admin endpoint's clients."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping

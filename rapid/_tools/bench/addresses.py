@@ -1,7 +1,5 @@
 """Addresses for the processes of a benchmark."""
 
-from __future__ import annotations
-
 import random
 import socket
 

@@ -1,7 +1,5 @@
 """The sentences that open a report: one for each comparison."""
 
-from __future__ import annotations
-
 from statistics import median
 
 from rapid._tools.bench.comparison import Pair, find_headline, pair_series

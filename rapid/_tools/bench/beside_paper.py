@@ -1,7 +1,5 @@
 """The part of the report that puts large clusters beside the paper's results and the model's predictions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Fits the simulator's model of processors to runs of real processes on one machine."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor

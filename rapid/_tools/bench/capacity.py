@@ -1,7 +1,5 @@
 """Estimates what a run needs of this machine, and chooses a layout with which it fits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

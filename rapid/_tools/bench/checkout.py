@@ -1,7 +1,5 @@
 """Tells a source checkout from an installed package, and identifies the sources of a package."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import time

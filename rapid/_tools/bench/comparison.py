@@ -1,7 +1,5 @@
 """Pairs the series that are to be compared, such as two commits or two variants, and tabulates the ratios."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from statistics import geometric_mean

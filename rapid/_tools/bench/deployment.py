@@ -1,7 +1,5 @@
 """The interface between a trial and the machines of its processes, and its implementation for one machine."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Decides which environment variables the members inherit, and which are stored with the results."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The experiments, which are the same for every peer."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Exports the runs as CSV or JSON, with one row for each run and all its conditions. It needs no extra."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """Randomizes when a fault begins. After a fixed pause, it would always fall at one point of the probes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

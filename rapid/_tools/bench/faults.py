@@ -3,8 +3,6 @@
 No sender is notified of the loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 
 from rapid._tools.bench.network import Direction

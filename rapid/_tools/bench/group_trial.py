@@ -1,7 +1,5 @@
 """Runs a cluster whose members share processes, or whose timers are slowed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """How the members of a benchmark find each other, and whether they encrypt: ``--seeds`` and ``--encrypt``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """How a cluster is made to fit one machine: several members share a process, and timers are slowed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import pairwise

@@ -3,8 +3,6 @@
 Those have no PSS, and no loopback device that carries only one run, so these figures are absent.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import subprocess

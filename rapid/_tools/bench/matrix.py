@@ -1,7 +1,5 @@
 """Expands the options of ``rapid bench run`` into an ordered list of runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property

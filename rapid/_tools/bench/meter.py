@@ -1,7 +1,5 @@
 """Measures the CPU time and memory of processes, from /proc."""
 
-from __future__ import annotations
-
 import os
 import platform
 import sys
@@ -71,7 +69,7 @@ def measure(name: str, groups: Iterable[int], *, memory: bool = False) -> Moment
             continue
         try:
             stat = Path("/proc", entry, "stat").read_text()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue  # the process has exited
         # the process name may contain any character, including parentheses
         fields = stat.rpartition(")")[2].split()
@@ -137,7 +135,7 @@ def _memory(process: int) -> tuple[int, int]:
     """Return RSS and PSS in bytes, or zeros if the process has exited."""
     try:
         text = Path("/proc", str(process), "smaps_rollup").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0, 0
     sizes = {}
     for line in text.splitlines()[1:]:

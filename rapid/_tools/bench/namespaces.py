@@ -1,7 +1,5 @@
 """Network namespaces of Linux: making one, running programs in it, and moving this process to one."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

@@ -9,8 +9,6 @@ the sender is not notified. Tests and benchmarks both use this module::
         network.heal()
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

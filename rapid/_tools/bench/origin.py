@@ -1,7 +1,5 @@
 """Describes the origin of results: the code, the machine, the libraries and the time."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import platform
@@ -124,7 +122,7 @@ def _code() -> tuple[str, bool]:
     try:
         commit = _git("rev-parse", "--short=12", "HEAD").decode().strip()
         difference = _git("diff", "HEAD", "--", ":!docs", ":!*.md")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return _source_digest(), True
     if not difference:
         return commit, False

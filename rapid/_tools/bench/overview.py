@@ -1,7 +1,5 @@
 """The result that ``rapid bench run`` prints at its end. It needs no extra."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median
 

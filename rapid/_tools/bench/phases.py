@@ -1,7 +1,5 @@
 """Splits the run of a sequence, which has several experiments on one cluster, into a run for each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from math import inf

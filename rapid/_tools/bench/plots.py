@@ -1,7 +1,5 @@
 """The figures of a section, as SVG. matplotlib is imported only when one is made."""
 
-from __future__ import annotations
-
 import io
 import statistics
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Predicts a real run with the simulator: the same timers, voters and victims, on as many cores."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 

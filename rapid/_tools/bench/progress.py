@@ -1,7 +1,5 @@
 """Shows the progress of a benchmark or a study on standard error: the runs, and the current step."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

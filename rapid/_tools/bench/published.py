@@ -1,7 +1,5 @@
 """The results of Suresh et al., *Stable and Consistent Membership at Scale with Rapid*, USENIX ATC 2018."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from rapid._tools.bench.experiments import START

@@ -1,7 +1,5 @@
 """The report: a page with figures that loads nothing else, and the same tables in Markdown."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Counts the rings on which one member observes another. Its alert counts once for each such ring."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rapid import Endpoint, Member, NodeId, Settings

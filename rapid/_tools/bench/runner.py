@@ -1,7 +1,5 @@
 """Executes planned runs on a testbed, and stores their results."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """Groups runs into sections, whose tables and figures hold only runs under the same conditions."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The same experiments in the simulator, for sizes that need more processes than a machine can run."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 
 from rapid._tools.bench.embedded.settings import slow_settings

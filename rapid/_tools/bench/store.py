@@ -1,7 +1,5 @@
 """Stores the runs of all benchmarks in an SQLite file. Results are computed from them when they are read."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import time

@@ -1,7 +1,5 @@
 """The summary table of a report: the best system of each experiment, and every failed or disturbed run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from operator import truediv

@@ -1,7 +1,5 @@
 """The variants of ``--vary``: parses them, combines them and rejects invalid combinations."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

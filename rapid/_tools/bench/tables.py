@@ -1,7 +1,5 @@
 """The one place where results become text: the titles of quantities, numbers, and Markdown tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from statistics import median
 

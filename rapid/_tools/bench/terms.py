@@ -1,7 +1,5 @@
 """Explains the terms of a report."""
 
-from __future__ import annotations
-
 from rapid._tools.bench.results import BUSY
 
 _TERMS = {

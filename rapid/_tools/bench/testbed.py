@@ -1,7 +1,5 @@
 """The machines that a benchmark runs on: this one, or the hosts of an inventory."""
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

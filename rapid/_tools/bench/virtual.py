@@ -1,7 +1,5 @@
 """The system names of simulated runs, and the caveats that reports print beside their times."""
 
-from __future__ import annotations
-
 from rapid._tools.bench.peers import PEERS
 
 SIMULATED = "rapid-simulated"

@@ -4,8 +4,6 @@ A forwarded request bypasses those layers on the owner. So the owner itself runs
 with the application's configuration: Starlette's error handler and FastAPI's telemetry.
 """
 
-from __future__ import annotations
-
 import inspect
 import logging
 import sys

@@ -5,8 +5,6 @@ code to another folder. So neither the set of routes nor a file path can identif
 applications are the same if they share a *mark*: a keyed route, with the name of its package.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

@@ -1,7 +1,5 @@
 """Runs an application's start-up for daphne, which does not implement ASGI's lifespan protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextvars import Context

@@ -3,8 +3,6 @@
 A payload is one line of JSON, followed by the body. Bytes in the JSON are decoded as Latin-1.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any

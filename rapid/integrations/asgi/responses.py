@@ -3,8 +3,6 @@
 Only the response decides whether to stream, because a client must not choose its own timeout and limits.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

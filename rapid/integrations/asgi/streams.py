@@ -1,7 +1,5 @@
 """The two ends of a WebSocket or a stream: at its client's server, and at the owner of its key."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -5,8 +5,6 @@ application on the owner would count the request twice, and repeat its outer mid
 imported here: one that the application has not loaded has nothing to report.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager

@@ -9,8 +9,6 @@ Frames are numbered in each direction of a tunnel, so a failed call can be repea
 another service name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import deque

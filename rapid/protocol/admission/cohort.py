@@ -1,7 +1,5 @@
 """A cohort: the joiners that this process verifies in one epoch, arranged in trees of sponsors."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 
 from rapid.overlay import memory_size

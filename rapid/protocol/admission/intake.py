@@ -1,7 +1,5 @@
 """Batches verified joiners while more keep arriving, so that one view admits them all."""
 
-from __future__ import annotations
-
 from math import inf
 
 from rapid.detection.delays import Delays

@@ -1,7 +1,5 @@
 """The joiners whose requests this member has forwarded to their observers."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from math import inf
 from typing import NamedTuple

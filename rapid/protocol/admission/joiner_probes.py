@@ -1,7 +1,5 @@
 """Probes joiners, so that an observer reports only those that it has reached."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from heapq import heappop, heappush
 from math import inf

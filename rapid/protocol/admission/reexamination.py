@@ -1,7 +1,5 @@
 """Runs the application's health check for evicted processes, before they ask for admission again."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
 

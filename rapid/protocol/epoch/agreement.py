@@ -13,8 +13,6 @@ routes if many have failed unnoticed. Beyond ``full_mesh_limit``, voters abstain
 too few are left, and so grant leases until the second half of the classic round.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import reduce
 from math import inf

@@ -1,7 +1,5 @@
 """Keeps a voter's leave or demotion from costing the cluster its quorum."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 

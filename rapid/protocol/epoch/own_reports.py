@@ -1,7 +1,5 @@
 """The reports that this member has made in one epoch, and when it withdraws them."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from math import inf
 

@@ -1,7 +1,5 @@
 """Exchanges state with random members, and derives from their answers whether a majority is reachable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from math import inf, sqrt

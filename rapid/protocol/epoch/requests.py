@@ -8,8 +8,6 @@ The observers' reports also made the voters propose alike, so that needs another
 may propose requests, and the others adopt its choice. They still judge failures and joins themselves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 

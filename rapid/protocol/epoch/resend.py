@@ -1,7 +1,5 @@
 """When a non-voter resends its reports. It compares no digests, so nothing tells it that one was lost."""
 
-from __future__ import annotations
-
 from math import inf
 
 from rapid.detection.backoff import backoff

@@ -1,7 +1,5 @@
 """The timers of an epoch: single deadlines, and parts with deadlines of their own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 from operator import attrgetter

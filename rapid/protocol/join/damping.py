@@ -9,8 +9,6 @@ A probation stops ``rejoin_timeout``: without damping the process would be a mem
 the first answer of a member starts the timeout anew, because the process would learn of its eviction then.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from rapid.overlay.member import Endpoint

@@ -1,7 +1,5 @@
 """One round of a joiner: the peers that it asks one after another."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 
 from rapid.overlay.member import Endpoint

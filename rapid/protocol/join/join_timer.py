@@ -1,7 +1,5 @@
 """Warnings and the timeout of a process that waits for a cluster."""
 
-from __future__ import annotations
-
 from math import inf
 
 from rapid.settings import Settings

@@ -1,7 +1,5 @@
 """How an attempt to join ends for a process that no cluster has admitted."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from rapid.protocol.founding_rules import Rule

@@ -15,8 +15,6 @@ docs/internals/design.md, "Who waits for whom", says what ends each wait. The co
 ``join_attempt_timeout``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum, auto
 from math import inf, log2

@@ -5,8 +5,6 @@ lead back. :class:`Withdrawing` is final. :class:`Fetching` runs beside the othe
 arrive.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import NamedTuple
 

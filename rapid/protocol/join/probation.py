@@ -1,7 +1,5 @@
 """The probation of a repeatedly evicted process: its links must work for a period, without interruption."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from math import ceil, inf

@@ -1,7 +1,5 @@
 """The latest answer of each seed to a process that looks for a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum, auto
 

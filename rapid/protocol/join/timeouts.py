@@ -1,7 +1,5 @@
 """How long a joiner waits at a seed that reports a crowd, so that repeated requests do not overload it."""
 
-from __future__ import annotations
-
 from rapid.settings import Settings
 
 JOINERS_PER_TIMEOUT = 16

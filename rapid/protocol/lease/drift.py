@@ -1,7 +1,5 @@
 """Converts durations between clocks that run at different rates (docs/internals/ownership.md)."""
 
-from __future__ import annotations
-
 DRIFT = 0.1
 """The largest tolerated deviation of a clock's rate from true time.
 

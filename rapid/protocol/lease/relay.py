@@ -5,8 +5,6 @@ and a connection to each. The grants behind this member's lease serve it as well
 docs/internals/ownership.md holds for any member that knows their age.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import replace
 from math import inf

@@ -21,8 +21,6 @@ A member that begins late, after a pause or a view change, asks the neighbours a
 call a moment later. It spares itself that moment if it was already waiting in vain in the last view.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from math import inf
 

@@ -5,8 +5,6 @@ ask for anything, as behind an egress rule, so it only says in its answers that 
 tell whether the fault is its own. Its observers can: they check that leases are available to them.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from rapid.overlay.bounded import BoundedDict

@@ -1,7 +1,5 @@
 """Forcing: the processes that answer a roll call continue as a new cluster, at an operator's request."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rapid.detection.delays import TIMEOUT_PER_LAG

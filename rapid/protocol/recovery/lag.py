@@ -1,7 +1,5 @@
 """Finds out whether a witness answers this member later than it answers others."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rapid.overlay.configuration import Configuration

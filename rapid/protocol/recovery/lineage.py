@@ -1,7 +1,5 @@
 """The clusters that operators have replaced by force."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rapid.overlay.bounded import BoundedDict

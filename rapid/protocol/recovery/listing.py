@@ -1,7 +1,5 @@
 """The witness's answers: the addresses at which the platform lets replicas run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 

@@ -1,7 +1,5 @@
 """A move: a member joins another cluster under a second node id, and then leaves its own."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

@@ -1,7 +1,5 @@
 """The ranking of clusters, and the predicate for moving to a higher one."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from rapid.overlay.member import ClusterId

@@ -1,7 +1,5 @@
 """A roll call: which processes answer at the addresses of a configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from rapid.consensus.quorum import classic_quorum

@@ -8,8 +8,6 @@ that rival. A silent sibling is a rival only if it is older and in the same Depl
 docs/internals/ownership.md defines census, clearance and claim.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from math import inf

@@ -1,7 +1,5 @@
 """Notices by which a forced cluster tells the members of other clusters which ones it replaces."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from rapid.overlay.bounded import BoundedDict

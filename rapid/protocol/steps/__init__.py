@@ -1,7 +1,5 @@
 """The behaviour of each state of a process: one module with its handlers of messages and its timers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """The behaviour of a process whose departure is agreed: it waits until another member knows the decision."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rapid.protocol.messages import Decided, Probe, ProbeAck

@@ -1,7 +1,5 @@
 """Passes input to the nodes of simulated processes, and carries out their outputs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from math import inf

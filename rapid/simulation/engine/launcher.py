@@ -1,7 +1,5 @@
 """Starts simulated processes, at once or after a delay."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -1,7 +1,5 @@
 """Decides which messages arrive at their receivers, and when."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

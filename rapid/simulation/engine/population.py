@@ -1,7 +1,5 @@
 """The addresses of a world and the processes that ran there."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from rapid.overlay.configuration import Configuration

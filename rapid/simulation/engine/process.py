@@ -1,7 +1,5 @@
 """The hosts of a world and the processes that run on them."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Models the CPU cost of members' work, and the queues for shared cores."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import asdict, dataclass, field

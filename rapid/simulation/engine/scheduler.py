@@ -1,7 +1,5 @@
 """Virtual time: an event loop that makes scheduled calls one after another, without waiting."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import TypeVarTuple

@@ -1,7 +1,5 @@
 """Applies decided cuts once for all members of a world."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from rapid.overlay.configuration import Configuration, ConfigurationDigest

@@ -1,7 +1,5 @@
 """The base class of random worlds, whose settings and faults are drawn from a seed."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Chooses the kind of random world for a seed, and runs it."""
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from collections.abc import Iterator

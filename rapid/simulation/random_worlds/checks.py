@@ -4,8 +4,6 @@ The invariants in ``invariants.py`` concern one process and one configuration at
 the states of all processes. Some of them hold only once the faults are over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rapid.overlay.configuration import Configuration

@@ -1,7 +1,5 @@
 """Random worlds in which a crowd joins at once, while processes fail inside the trees of sponsors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -1,7 +1,5 @@
 """Random worlds in which one member dies, and must be removed within the time that the manual promises."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Random worlds in which voters with state files stop, start and are cut off in any order."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.overlay.member import ClusterId, Endpoint

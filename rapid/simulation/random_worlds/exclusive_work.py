@@ -4,8 +4,6 @@ This tests the protocol's leases (docs/internals/ownership.md). Shards, hand-off
 imitated: their real code runs in :mod:`rapid.testing`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import lru_cache, partial

@@ -1,7 +1,5 @@
 """Random worlds in which an operator forces a new cluster, mostly while there are other faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.overlay.member import Endpoint

@@ -1,7 +1,5 @@
 """Random worlds in which a process that is not a member sends forged replies to requests nobody made."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.overlay.configuration import Configuration

@@ -1,7 +1,5 @@
 """Random worlds in which a fault lasts, and may change the view only as often as the manual promises."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.overlay.member import Endpoint

@@ -1,7 +1,5 @@
 """Random worlds in which all members that evicted processes know have crashed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.protocol.outputs import Evicted

@@ -1,7 +1,5 @@
 """Random worlds of several clusters that may merge, some of which cannot accept joiners."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

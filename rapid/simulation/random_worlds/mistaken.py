@@ -1,7 +1,5 @@
 """Random worlds in which an operator forces a new cluster in a minority while the majority is healthy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.overlay.member import ClusterId, Endpoint

@@ -1,7 +1,5 @@
 """Random worlds in which a single member is faulty, and no other may be removed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 

@@ -3,8 +3,6 @@
 The check reads addresses, seeds, links and events, and none of the protocol's recovery state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import combinations, product, starmap
 from math import inf

@@ -1,7 +1,5 @@
 """Random worlds in which the voters have little CPU to spare, and must recover from a stall."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.overlay.member import Endpoint

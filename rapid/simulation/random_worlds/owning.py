@@ -1,7 +1,5 @@
 """Random worlds in which items change their owners while these are cut off, suspended or slow."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Random worlds in which members stop cleanly while a minority of the voters fails."""
 
-from __future__ import annotations
-
 from functools import partial
 from math import inf
 

@@ -1,7 +1,5 @@
 """Random worlds in which members that store their state lose their power, and start again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.overlay.configuration import Configuration

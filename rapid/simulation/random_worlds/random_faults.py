@@ -1,7 +1,5 @@
 """Random worlds with up to some dozens of members and any combination of faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

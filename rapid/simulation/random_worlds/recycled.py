@@ -1,7 +1,5 @@
 """Random worlds of two services, where addresses of the first are reassigned to the second."""
 
-from __future__ import annotations
-
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.base import RandomWorld
 

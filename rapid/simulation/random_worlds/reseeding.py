@@ -1,7 +1,5 @@
 """Random worlds in which the seed of a working cluster restarts or moves, and may found a second cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """Random worlds in which processes restart, and know nothing but the seeds that they always had."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rapid.overlay.member import Endpoint

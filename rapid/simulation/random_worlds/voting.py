@@ -1,7 +1,5 @@
 """Random worlds in which a few members vote, and members are promoted, demoted and updated during faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple

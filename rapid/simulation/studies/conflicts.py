@@ -12,8 +12,6 @@ an observer reaches L, and can take its subject to H early. They are still neede
 nobody; without them, one member in twenty never proposes at H = 9 and F = 16.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Measures the messages and bytes of a view change, from a crash until all other members agree."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Measures how the time and the traffic of a bootstrap grow with the number of processes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from math import log

@@ -1,7 +1,5 @@
 """Measures how long a bootstrap and a crash take when members' work costs realistic CPU time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Random configurations for studies that need an overlay but no network."""
 
-from __future__ import annotations
-
 from random import Random
 
 from rapid.overlay.configuration import Configuration

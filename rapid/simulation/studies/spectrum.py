@@ -1,7 +1,5 @@
 """Measures how well the observer graph expands at each size (paper sections 4.1 and 8)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from random import Random

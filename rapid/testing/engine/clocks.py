@@ -1,7 +1,5 @@
 """Makes the clocks of the module ``time`` show the virtual time of the process that reads them."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Connections in virtual time, with the delays, windows and keepalives of HTTP/2."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

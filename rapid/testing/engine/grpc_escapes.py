@@ -3,8 +3,6 @@
 It is too late to refuse the thread that ``grpc.aio`` starts: the core is half set up by then, and crashes.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -65,7 +63,7 @@ def _list_entrances() -> list[tuple[object, str, str]]:
 def _find_attributes(path: str) -> Mapping[str, Any]:
     try:
         return dict(vars(resolve_name(path)))
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return {}
 
 

@@ -1,7 +1,5 @@
 """Calls the functions that are meant for worker threads on the event loop, where they take no time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Checks for the private names of asyncio that virtual time needs. Nothing else in the library needs them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from rapid.errors import StateError

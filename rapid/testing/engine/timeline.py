@@ -1,7 +1,5 @@
 """The record of a run's events: readable text, and a hash for comparing two runs."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Hosts and the links between them: which are cut, how long they delay, and how much they carry."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass

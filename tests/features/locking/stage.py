@@ -1,7 +1,5 @@
 """Members with locks in virtual time, and a record of who held what when."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from math import inf

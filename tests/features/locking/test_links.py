@@ -1,7 +1,5 @@
 """One bad link removes no member, and must stop no lock."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

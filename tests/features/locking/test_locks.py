@@ -1,7 +1,5 @@
 """What a user of ``rapid.locks`` can rely on, beyond the rules of the proof."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import gc

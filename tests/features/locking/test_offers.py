@@ -1,7 +1,5 @@
 """A grantor waits only for members that may hold a lock."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

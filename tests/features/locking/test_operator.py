@@ -1,7 +1,5 @@
 """An operator sees who holds and who waits."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """The messages of locks keep their released bytes, and a malformed one harms nobody."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """Runs tooz's own tests against the example driver and three voters: make tooz."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -5,8 +5,6 @@ are cut off. Their bodies may swallow a cancellation, or start tasks. The faults
 holders, and often overlap.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from random import Random

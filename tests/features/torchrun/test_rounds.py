@@ -65,7 +65,7 @@ class Job:
             outcome = "done"
         except ClosedError:
             outcome = "aborted" if rounds.is_aborted else "not needed" if rounds.stands_by else "closed"
-        except (TimeoutError, rapid.JoinError):
+        except TimeoutError, rapid.JoinError:
             outcome = "timed out"
         except rapid.SettingsError as error:
             outcome = str(error)

@@ -1,7 +1,5 @@
 """For the tests of singletons."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

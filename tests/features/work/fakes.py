@@ -1,7 +1,5 @@
 """A cluster of which the test says what happens, and what is to run on its leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """A shard is drained before another member gets it, as long as the lease allows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
@@ -102,7 +100,7 @@ async def test_a_drain_that_does_not_end_holds_up_the_release_and_is_counted() -
         while not may_end.is_set():
             try:
                 await may_end.wait()
-            except (asyncio.CancelledError, rapid.LeaseLost):
+            except asyncio.CancelledError, rapid.LeaseLost:
                 shard.steps.append("cancelled")
 
     async with working(stage, shard, drain):

@@ -1,7 +1,5 @@
 """Exclusive work begins, goes on and ends as docs/internals/ownership.md says."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 
@@ -141,7 +139,7 @@ async def test_no_step_begins_after_the_lease_though_the_wait_before_it_has_fail
                     if waits == "error":
                         asyncio.get_running_loop().call_soon(failing.set_exception, OSError("reset"))
                     await failing
-            except (TimeoutError, OSError):
+            except TimeoutError, OSError:
                 steps.append("works")
 
     async with rapid.singleton(stage, run):
@@ -275,7 +273,7 @@ async def test_a_function_that_goes_on_after_the_process_was_stopped_is_counted(
         while not may_end.is_set():
             try:
                 await may_end.wait()
-            except (asyncio.CancelledError, LeaseLost):
+            except asyncio.CancelledError, LeaseLost:
                 continue
 
     async with rapid.singleton(stage, run):

@@ -1,7 +1,5 @@
 """Failures of the singleton's function and of the block around it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An asynchronous block lasts as long as a thread says."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

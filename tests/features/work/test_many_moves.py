@@ -1,7 +1,5 @@
 """A view that moves many shards leaves the event loop to other tasks, while the lease allows that."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

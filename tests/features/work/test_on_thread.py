@@ -1,7 +1,5 @@
 """A blocking function is called on a thread, and learns there when it has to end."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

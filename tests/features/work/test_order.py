@@ -1,7 +1,5 @@
 """Subscribers learn of the end of a term only after the singleton's function has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """Shards that a function places begin, move and end as the views' placements say."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from typing import Any

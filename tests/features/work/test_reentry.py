@@ -1,7 +1,5 @@
 """Repeated cancellations abandon a block's exit. The next block of that name still begins after its work."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

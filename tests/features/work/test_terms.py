@@ -1,7 +1,5 @@
 """When the singleton's function begins and ends, and with which token."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Singletons and shards whose functions run on threads."""
 
-from __future__ import annotations
-
 import inspect
 import threading
 from collections import Counter

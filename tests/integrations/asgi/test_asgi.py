@@ -1,7 +1,5 @@
 """ShardMiddleware serves each request on the owner of its key, whichever replica receives it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

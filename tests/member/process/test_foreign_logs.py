@@ -1,7 +1,5 @@
 """gRPC and asyncio log on the library's thread: handlers of theirs must not hold it up."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from asyncio import log as asyncio_log

@@ -1,7 +1,5 @@
 """The library's thread: when it cannot begin, is told to exit, or is lost, nobody waits for ever."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sys

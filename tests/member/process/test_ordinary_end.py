@@ -1,7 +1,5 @@
 """A program that simply ends leaves the cluster: the others are told, and need not find out."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Members that find each other by names, by IPv4 and IPv6, over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack

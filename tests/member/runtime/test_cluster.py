@@ -1,7 +1,5 @@
 """Clusters of real members in this process, over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """What the application's own code raises, whatever it is, ends nothing but that call."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

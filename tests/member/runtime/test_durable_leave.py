@@ -1,7 +1,5 @@
 """A durable voter empties its file only when the others can do without it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Options that contradict each other are refused; a membership that is over ends, and says so."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack

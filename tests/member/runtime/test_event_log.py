@@ -1,7 +1,5 @@
 """What the log says of a member's life, in one line an event, and for programs in its fields."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

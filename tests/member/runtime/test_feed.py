@@ -1,7 +1,5 @@
 """Every view once, in order; a slow reader costs a bounded buffer and nobody else's time."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

@@ -1,7 +1,5 @@
 """Members with their own failure detectors and health checks, over real sockets; and the guide on them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """The application's own checks: what counts as an answer, and that they hold nothing up."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator

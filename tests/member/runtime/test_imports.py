@@ -1,7 +1,5 @@
 """No two modules of the runtime need each other."""
 
-from __future__ import annotations
-
 from graphlib import TopologicalSorter
 
 from tests.test_architecture import PACKAGE, Sources

@@ -1,7 +1,5 @@
 """A process may start and end any number of members, and wait any number of times: nothing is left of it."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

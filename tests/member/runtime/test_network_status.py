@@ -1,7 +1,5 @@
 """What applications see of a degraded network, of routine views, and of seats."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

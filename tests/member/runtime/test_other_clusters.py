@@ -1,7 +1,5 @@
 """Clusters that meet, joiners that a cluster refuses, and one that goes on after its majority is gone."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from typing import Any

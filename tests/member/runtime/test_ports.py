@@ -1,7 +1,5 @@
 """One port of one machine is one member's, whatever names and addresses it has."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

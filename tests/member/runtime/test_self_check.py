@@ -1,7 +1,5 @@
 """A member tells the truth about itself: in its status, its errors, its log, and on standard error."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What the first start of a process loads, and on which thread."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.markers import SLOW

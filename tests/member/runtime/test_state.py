@@ -1,7 +1,5 @@
 """Members that keep their state in a file: which of them go on, and what happens when it cannot be saved."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sys

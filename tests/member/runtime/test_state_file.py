@@ -1,7 +1,5 @@
 """The file of a member's state: what it returns, what it refuses, and what a crash leaves of it."""
 
-from __future__ import annotations
-
 import os
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """What a member is at the moment, by itself and among the others."""
 
-from __future__ import annotations
-
 import pytest
 
 import rapid

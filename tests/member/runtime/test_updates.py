@@ -1,7 +1,5 @@
 """Members whose metadata and votes change while they run."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

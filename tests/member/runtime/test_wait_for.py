@@ -1,7 +1,5 @@
 """Waiting for a view: what comes in time, what does not, and what ends the wait."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

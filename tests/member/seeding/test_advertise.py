@@ -83,7 +83,7 @@ def test_the_address_that_routes_to_the_seeds_is_advertised():
     namespace = unshare("-n", "sh", "-ec")
     try:
         run_command(*namespace, NETWORKS, text=False)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("needs unshare, ip, user namespaces and IPv6")
     cases = json.dumps([case[:2] for case in CASES])
     done = run_command(

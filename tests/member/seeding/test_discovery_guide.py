@@ -1,7 +1,5 @@
 """What the guide on discovery says, run."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

@@ -1,7 +1,5 @@
 """Seeds from files and SRV records."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

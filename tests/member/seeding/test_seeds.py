@@ -1,7 +1,5 @@
 """Seeds: where they come from, and what becomes of what cannot be looked up."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections import Counter

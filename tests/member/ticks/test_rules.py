@@ -1,7 +1,5 @@
 """When the ticks of a schedule fall."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta, tzinfo
 
 import pytest

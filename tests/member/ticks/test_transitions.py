@@ -1,7 +1,5 @@
 """Around each change of a zone's offset, cron ticks as a daemon would that reads the clock every minute."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo, available_timezones

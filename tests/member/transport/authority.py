@@ -3,8 +3,6 @@
 The good ones have what a strict verifier asks for, as ``ssl.create_default_context()`` does from 3.13 on.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """A resolver of names for tests, and which addresses there are."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

@@ -1,7 +1,5 @@
 """What this machine has too few of: descriptors, address families, turns to open a stream."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

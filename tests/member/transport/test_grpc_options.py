@@ -4,8 +4,6 @@ test_limits.py and test_transport.py cover the limits on sizes, streams and conn
 handshakes and unused connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """A seed serves more joiners than it has streams, and joiners do not keep their streams."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """What peers may make the transport hold, and what becomes of those that want more."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A limit to waits in turn."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

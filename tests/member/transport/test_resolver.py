@@ -1,7 +1,5 @@
 """Names of members: looked up by the machine's resolver, and none of them holds up another."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter

@@ -1,7 +1,5 @@
 """The limits on status requests, on a clock that the test moves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Two real transports on loopback, and what else may knock at the port."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections import Counter
@@ -391,7 +389,7 @@ async def call(to: Endpoint, method: str, *frames: bytes) -> grpc.StatusCode:
                 await exchange.done_writing()
             while await exchange.read() is not grpc.aio.EOF:
                 continue
-        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except grpc.aio.AioRpcError, asyncio.InvalidStateError:
             pass  # the status says how it has ended
         return await exchange.code()
 
@@ -432,7 +430,7 @@ async def test_garbage_on_the_raw_port_hurts_nobody() -> None:
                 async with asyncio.timeout(2):
                     while await reader.read(4096):
                         continue
-            except (ConnectionError, TimeoutError):
+            except ConnectionError, TimeoutError:
                 pass  # cut off or left hanging: both are fine
             writer.close()
         a.say(b.me)

@@ -1,7 +1,5 @@
 """Joiners and their requests, for the tests of a crowd's parts."""
 
-from __future__ import annotations
-
 from random import Random
 
 from rapid.overlay.member import Endpoint, Member, NodeId

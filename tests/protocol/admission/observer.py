@@ -1,7 +1,5 @@
 """The join handler of one member, without the node around it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from itertools import count

@@ -1,7 +1,5 @@
 """How joiners learn whether the next view has them, and how they withdraw."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A crowd joins in one view, and no process works for everybody."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 import pytest

@@ -1,7 +1,5 @@
 """One process' part in the admission of a crowd, as a collector, as another member and as a joining seed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 from random import Random

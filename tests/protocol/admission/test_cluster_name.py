@@ -1,7 +1,5 @@
 """Clusters of different names never mix, whatever address passes from one to another."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Any

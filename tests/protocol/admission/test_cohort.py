@@ -1,7 +1,5 @@
 """A joiner is verified exactly when a chain of answered probes leads to it."""
 
-from __future__ import annotations
-
 from rapid.overlay import memory_size
 from rapid.protocol.admission.cohort import FANOUT, HEIGHT, SponsorTrees
 

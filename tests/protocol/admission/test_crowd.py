@@ -1,7 +1,5 @@
 """A seed counts the joiners that wait for it."""
 
-from __future__ import annotations
-
 from rapid.protocol.admission import crowd as crowds
 from rapid.protocol.admission.crowd import CROWD, Crowd
 

@@ -1,7 +1,5 @@
 """Verified joiners are held while more arrive, but not for ever."""
 
-from __future__ import annotations
-
 from math import inf
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """What a member does for joiners, as a seed and as an observer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from math import inf

@@ -1,7 +1,5 @@
 """Joiners whose requests a member has passed on, and who wait for the result."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.overlay import memory_size

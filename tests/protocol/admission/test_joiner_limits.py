@@ -1,7 +1,5 @@
 """Limits on the joiners that a member observes or accepts reports of, and that these suffice."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """How an observer probes joiners, without the node around it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 

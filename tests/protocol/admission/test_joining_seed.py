@@ -1,7 +1,5 @@
 """A whole node in a crowd while it is still joining: as a seed of others, and as their sponsor."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

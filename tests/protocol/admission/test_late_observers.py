@@ -1,7 +1,5 @@
 """Observers that learn of a view later than the joiners that ask them for it."""
 
-from __future__ import annotations
-
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import Cuts, Decided, GossipBatch, Message, ObserveRequest, Snapshot
 from tests.protocol.harness import agree, at, view

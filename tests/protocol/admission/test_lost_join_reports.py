@@ -1,7 +1,5 @@
 """A joiner is admitted although the first reports of its observers have reached no voter."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.simulation import Link, World

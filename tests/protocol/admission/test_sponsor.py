@@ -1,7 +1,5 @@
 """A sponsor probes a few joiners itself, and accepts the reports of those about others."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 

@@ -1,7 +1,5 @@
 """The option that writes the transcripts anew."""
 
-from __future__ import annotations
-
 import pytest
 
 

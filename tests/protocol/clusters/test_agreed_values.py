@@ -1,7 +1,5 @@
 """Agreed values: compare-and-set in a view change, and who gets them."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -4,8 +4,6 @@ Five members vote for two values, ``low`` and ``high`` (by their digests). The n
 from all but one, the witness, which decides and is cut off. The others go on by classic rounds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial

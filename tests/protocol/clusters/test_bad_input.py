@@ -1,7 +1,5 @@
 """Invalid messages of peers are rejected, counted by kind, and have no effect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Nodes with a health check of the application."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

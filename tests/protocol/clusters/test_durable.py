@@ -1,7 +1,5 @@
 """A member that stores its state goes on as the same member after its process has ended."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Clusters of two, three and four members, whose fast round tolerates no failure."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.protocol.outputs import QuorumLost

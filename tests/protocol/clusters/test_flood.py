@@ -1,7 +1,5 @@
 """A member that is flooded with invalid messages keeps little of them, and its cluster goes on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

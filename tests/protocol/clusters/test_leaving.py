@@ -1,7 +1,5 @@
 """Members that leave, alone and together."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Processes of a lower protocol level stay out of a cluster, and their state files still resume it."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from random import Random
 

@@ -1,7 +1,5 @@
 """A member is removed for being worse than the others, and not for a network that is bad everywhere."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

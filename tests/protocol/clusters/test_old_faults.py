@@ -1,7 +1,5 @@
 """Faults that are over do not add up with later ones; what one of several observers says is not enough."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.overlay.member import Endpoint

@@ -1,7 +1,5 @@
 """Load never grows with delay: repeated messages back off, and a new view causes no burst."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

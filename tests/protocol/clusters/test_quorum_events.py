@@ -1,7 +1,5 @@
 """Every QuorumLost is followed by QuorumRestored once the member agrees with a majority again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import combinations

@@ -5,8 +5,6 @@ USENIX ATC 2018. Each docstring states the rule in our own words, and where this
 Section 5, in which a few processes decide for a large cluster, is tested in test_voters.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import pairwise, product
 from math import hypot

@@ -1,7 +1,5 @@
 """Faults that once occurred, each in its smallest form."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """One planned change at a time: how soon all members have agreed on it, where messages take 0.3 ms."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import permutations, product
 from statistics import median

@@ -8,8 +8,6 @@ meant, write the files anew and read what has changed::
     git diff tests/protocol/clusters/transcripts
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Members whose metadata or vote change in a view that all agree on."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

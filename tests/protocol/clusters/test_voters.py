@@ -1,7 +1,5 @@
 """Clusters in which a few members vote and the others do not."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.errors import StateError

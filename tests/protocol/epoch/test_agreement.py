@@ -1,7 +1,5 @@
 """One voter's part in the agreement on a cut, without any other member."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 from random import Random

@@ -1,7 +1,5 @@
 """When a member sends its own alerts, and which of them together."""
 
-from __future__ import annotations
-
 from math import inf
 
 from rapid.detection.alert import Alert, Status

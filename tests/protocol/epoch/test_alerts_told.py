@@ -1,7 +1,5 @@
 """The callback for alerts is called with each alert that counts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Who hears of what: the audience of gossip, of decisions, and of a member's wishes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from random import Random

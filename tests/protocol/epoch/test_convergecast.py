@@ -1,7 +1,5 @@
 """A large cluster agrees with a few messages per member, and floods its gossip when the tree fails."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from math import inf

@@ -1,7 +1,5 @@
 """A voter's leave or demotion never costs the cluster its quorum, and an operator can release a seat."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.errors import StateError

@@ -1,7 +1,5 @@
 """The rules of one epoch, each with a test that fails without it."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """One epoch of one member, to which the others say only what a test has them say."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Limits on what is kept of an agreement, and that members still reach it."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """The gossip log of one epoch: which entries are sent to whom, and how two logs are compared."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import permutations
 from math import inf

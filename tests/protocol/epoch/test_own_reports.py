@@ -1,7 +1,5 @@
 """A member's own reports, and when it withdraws them."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.detection.alert import REVISION_LIMIT, Alert, AlertReason, Status

@@ -1,7 +1,5 @@
 """Whether a member reaches a majority of the voters, by their answers alone."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 from random import Random

@@ -1,7 +1,5 @@
 """Random sync lets members agree that the rings no longer connect."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """What happens to subjects that stay between the watermarks (paper section 4.2)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from math import inf
 

@@ -1,7 +1,5 @@
 """In a large cluster, each member reports its own update or leave, and a wave costs about as much as one."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

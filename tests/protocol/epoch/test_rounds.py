@@ -1,7 +1,5 @@
 """When a member begins a classic round if no other one does."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import pairwise
 

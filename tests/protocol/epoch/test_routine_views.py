@@ -1,7 +1,5 @@
 """Views that change no member cost failure detection nothing, and no unstable subject delays them."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """Which voters probe others than their subjects; tests/protocol/clusters/test_voters.py shows why."""
 
-from __future__ import annotations
-
 from collections import Counter
 from math import inf
 

@@ -1,7 +1,5 @@
 """The sweep of one voter, round by round."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

@@ -1,7 +1,5 @@
 """Requests that come together share a view, with any number of voters, and however slow some of them are."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Of processes that start together one founds the cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from random import Random

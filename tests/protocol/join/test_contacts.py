@@ -1,7 +1,5 @@
 """Whom a joiner asks, whose answers it accepts, and which clusters it knows to live."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

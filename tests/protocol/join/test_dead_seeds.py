@@ -1,7 +1,5 @@
 """Dead seeds delay a join only a little, and busy seeds are not asked more often for that."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from itertools import pairwise

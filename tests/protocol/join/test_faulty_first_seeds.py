@@ -1,7 +1,5 @@
 """Whole clusters start although their first seeds are faulty, with short and with long lists."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

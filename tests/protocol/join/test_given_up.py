@@ -1,7 +1,5 @@
 """A joiner that gives up while it is let in leaves, so that no dead member stays in the view."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """How a process joins: seeds, observers and rejections (paper section 4.1)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import pairwise
 

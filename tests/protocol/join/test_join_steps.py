@@ -1,7 +1,5 @@
 """A joiner, input by input: whom it asks, for how long it waits, and how it helps to elect a founder."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Any

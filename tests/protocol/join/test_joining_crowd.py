@@ -1,7 +1,5 @@
 """A joiner in a crowd: it stays with its seed, waits longer, and lasts while the cluster makes progress."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

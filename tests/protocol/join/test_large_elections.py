@@ -1,7 +1,5 @@
 """Elections among workers, crowds and long lists."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

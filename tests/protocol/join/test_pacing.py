@@ -1,7 +1,5 @@
 """With a long list, one seed asks everybody, and the others wait for it."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

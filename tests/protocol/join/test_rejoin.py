@@ -1,7 +1,5 @@
 """An evicted process rejoins under a new id once its links are healthy."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from itertools import count, pairwise

@@ -1,7 +1,5 @@
 """An evicted process joins again once nearly all of its probes are answered."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 from types import SimpleNamespace

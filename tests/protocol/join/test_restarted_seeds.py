@@ -1,7 +1,5 @@
 """Seeds that restart return to the cluster that the others are in, and form no second one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

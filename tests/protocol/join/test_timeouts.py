@@ -1,7 +1,5 @@
 """Joiners wait longer at crowded seeds."""
 
-from __future__ import annotations
-
 from rapid.protocol.join.timeouts import wait_in_crowd
 from rapid.settings import Settings
 

@@ -1,7 +1,5 @@
 """A joiner that gives up may still be admitted, so it tells those that it has asked; and other answers."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

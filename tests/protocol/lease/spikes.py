@@ -4,8 +4,6 @@ An overload must end with its cause: within ``RECOVERY`` seconds every owner wor
 no more than they did before. ``python -m tests.virtual.worlds spikes`` runs a range of seeds.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """Durations hold by the slowest and by the fastest clock, and have no more margin than that needs."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.protocol.lease.drift import at_least, at_least_there, at_most

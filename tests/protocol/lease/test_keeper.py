@@ -1,7 +1,5 @@
 """Whom the keeper of leases asks, and what it answers (docs/internals/ownership.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from math import inf

@@ -1,7 +1,5 @@
 """Leases on views, between nodes in virtual time (docs/internals/ownership.md)."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

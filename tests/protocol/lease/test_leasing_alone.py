@@ -1,7 +1,5 @@
 """What one member does with each message about leases."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """When a member asks for its lease, and how long that lasts (docs/internals/ownership.md)."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 

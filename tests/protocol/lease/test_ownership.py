@@ -1,7 +1,5 @@
 """The rules "count", "continue" and "begin" of docs/internals/ownership.md, for the items of one member."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

@@ -1,7 +1,5 @@
 """An observer finds a subject starved only while leases are available, and only after a quorum timeout."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -3,8 +3,6 @@
 ``python -m tests.virtual.worlds leases`` runs a range of seeds.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

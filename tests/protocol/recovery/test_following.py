@@ -1,7 +1,5 @@
 """What a member does when it learns of a view, or of a difference in gossip, from one other member."""
 
-from __future__ import annotations
-
 from rapid.detection.alert import Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal

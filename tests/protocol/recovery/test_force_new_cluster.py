@@ -1,7 +1,5 @@
 """An operator forces a new cluster from the survivors of one that has lost its quorum."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.overlay.configuration import Configuration

@@ -1,7 +1,5 @@
 """A cluster was forced in a minority while the majority lived: the majority merges into it or stays whole."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace

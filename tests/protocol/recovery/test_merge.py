@@ -1,7 +1,5 @@
 """Merging with a larger cluster: a member gives up nothing before that cluster has let it in."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 

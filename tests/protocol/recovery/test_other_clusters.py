@@ -1,7 +1,5 @@
 """Other clusters behind the seeds are reported, and with ``merge`` they become one."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.overlay.member import Endpoint

@@ -1,7 +1,5 @@
 """When most voters have restarted, nobody can agree any more, and all form a new cluster together."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

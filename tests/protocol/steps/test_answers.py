@@ -1,7 +1,5 @@
 """What a node answers in each state, on the connection of the question or at its sender's address."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """What messages change at a node that leaves, merges, catches up or meets another cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a node does with each kind of message, for one node without any other."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.detection.alert import Alert, Status

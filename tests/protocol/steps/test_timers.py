@@ -1,7 +1,5 @@
 """What a node does when a time has come."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.protocol.context import ANY_NODE

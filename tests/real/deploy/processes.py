@@ -1,7 +1,5 @@
 """Helpers for the checks that start servers."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

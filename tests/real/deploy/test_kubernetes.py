@@ -4,8 +4,6 @@ The scenarios share one installation, and each leaves it as it found it. ``settl
 only ever been one cluster id, that no shard had two workers at once, and that all pods become ready.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The files in deploy/prometheus under a real Prometheus; run by `make prometheus`."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

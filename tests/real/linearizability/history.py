@@ -1,7 +1,5 @@
 """Turns the records of the members into a history, and has Porcupine check it."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -3,8 +3,6 @@
 A call returns the register's value and, unless its payload is empty, replaces the value by the payload.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

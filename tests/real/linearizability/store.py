@@ -1,7 +1,5 @@
 """A store of registers that refuses old fencing tokens. Its Unix socket is reachable in every partition."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import closing

@@ -4,8 +4,6 @@ All agents read the clock of this machine, so the times in their reports can be 
 with the times of the faults.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

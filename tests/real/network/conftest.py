@@ -1,7 +1,5 @@
 """A cluster on a network that can drop packets, and a table of the times until removals."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import NamedTuple
 

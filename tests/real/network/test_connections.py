@@ -1,7 +1,5 @@
 """The test kit's faults of connections have the same outcomes with the kernel's TCP and packet filter."""
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Processes never work on the same item at the same time, whatever the network does."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Network faults in a cluster of thirty processes remove the affected members and no others."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """The network drops exactly the packets that it should, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """One member with bad links, a broken health check or an unread pipe has nobody else removed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -3,8 +3,6 @@
 The command runs on a host of its own, and gets the address of one member. With ``-s`` its output is printed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

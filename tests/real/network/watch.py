@@ -1,7 +1,5 @@
 """Which members are removed because of a fault."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """A program: imports every module of the library, and prints how many there are."""
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 from pkgutil import walk_packages

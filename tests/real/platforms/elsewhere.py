@@ -4,8 +4,6 @@ What cannot be had this way: the other system's own errors, and gRPC as built fo
 that would look at what is removed.
 """
 
-from __future__ import annotations
-
 import importlib.abc
 import importlib.machinery
 import sys

@@ -1,7 +1,5 @@
 """Processes that run on another interpreter than this one, as far as that can be had."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A missing extra raises an error with the command that installs it, and nothing else needs it."""
 
-from __future__ import annotations
-
 import pickle
 import tomllib
 from pathlib import Path

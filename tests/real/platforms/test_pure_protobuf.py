@@ -1,7 +1,5 @@
 """protobuf in pure Python, as it is with musl: it does the same, and the log says that it is slow."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

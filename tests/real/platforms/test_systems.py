@@ -1,7 +1,5 @@
 """The library needs nothing that only Linux has: the tests take it away. No other system was tried."""
 
-from __future__ import annotations
-
 import json
 import signal
 from pathlib import Path

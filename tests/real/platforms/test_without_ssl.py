@@ -1,7 +1,5 @@
 """An interpreter built without OpenSSL: members run without TLS, and all else names the remedy."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

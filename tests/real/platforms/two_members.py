@@ -1,7 +1,5 @@
 """A program: two members form a cluster, one leaves, then threads do the same."""
 
-from __future__ import annotations
-
 import asyncio
 
 import rapid

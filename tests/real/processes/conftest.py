@@ -1,7 +1,5 @@
 """Agents as real processes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Operators' requests to the admin endpoints of real agents."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil
@@ -204,7 +202,7 @@ def in_namespaces(*command: str) -> list[str]:
     prefix = unshare("-npf", "--mount-proc", "--kill-child")
     try:
         run_command(*prefix, "ip", "link", "set", "lo", "up", text=False)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("needs unshare, ip and user namespaces")
     return [*prefix, *command]
 

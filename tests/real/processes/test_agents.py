@@ -1,7 +1,5 @@
 """Clusters of real processes: they join, crash, leave and come back."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Processes that start together form one cluster, or two that merge."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``rapid demo`` as a user runs it: it leaves no process behind."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

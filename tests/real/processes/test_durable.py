@@ -1,7 +1,5 @@
 """Agents that keep their state in a file, and end in any way."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path

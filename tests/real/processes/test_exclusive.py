@@ -1,7 +1,5 @@
 """Real processes never work on the same item at the same time."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import AsyncIterator
 from pathlib import Path

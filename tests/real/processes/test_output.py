@@ -1,7 +1,5 @@
 """Agents whose output is not read or cannot be written stay members, and end on request."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Processes that are restarted, evicted or asked to leave, and the views of the others."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Sequence

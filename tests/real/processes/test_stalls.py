@@ -1,7 +1,5 @@
 """A process that was stopped for a while does not count missed answers as failures."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 

@@ -1,7 +1,5 @@
 """Agents that vote beside workers that do not."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """Clusters of agents, and waiting for what they report."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from rapid._member.runtime.driver import RANDOM_PORT

@@ -8,8 +8,6 @@ A comment is seen by nobody who reads the page. It stands right before its block
     <!-- output -->               what follows is no commands, but what a program prints
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ block runs. It may put names into ``bench.names`` and enter what has to last unt
 ``bench.stack``.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """Where a page's blocks run: the addresses in them become ones of this machine that are free."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import inspect

@@ -1,7 +1,5 @@
 """Loads what a page's Python blocks define. It needs no Markdown parser, so any test may use it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Every block of Python in the pages runs, in order."""
 
-from __future__ import annotations
-
 import inspect
 import sqlite3
 import sys

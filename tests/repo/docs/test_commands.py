@@ -1,7 +1,5 @@
 """Every command in the pages exists, with its options."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The programs of the guide on leaders and sharding work as it says."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Any

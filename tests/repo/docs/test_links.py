@@ -1,7 +1,5 @@
 """Links and pictures work in a checkout."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """Every module and test that the pages name exists."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The placement page's service works as the page says."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the recipes define for web servers and workers does what the page says."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

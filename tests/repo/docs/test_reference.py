@@ -1,7 +1,5 @@
 """The committed reference is current, and covers every public name."""
 
-from __future__ import annotations
-
 import ast
 import re
 from importlib import import_module

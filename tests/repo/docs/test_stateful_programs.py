@@ -182,7 +182,7 @@ class Cache(Program):
             return (await self.network.spawn(host, self.local[host].handle(request))).body
         except web.HTTPTemporaryRedirect as redirect:
             return await self.request(method, URL(redirect.location), data, headers)
-        except (web.HTTPNotFound, web.HTTPServiceUnavailable):
+        except web.HTTPNotFound, web.HTTPServiceUnavailable:
             return None
 
     async def ask_all(self, method, data=b""):

@@ -1,7 +1,5 @@
 """The tutorial's program, run as a reader would, prints what the page shows."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

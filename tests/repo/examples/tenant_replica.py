@@ -1,7 +1,5 @@
 """A program: serves examples/tenants.py with uvicorn, ``DELAY`` seconds after it has joined."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

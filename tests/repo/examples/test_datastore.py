@@ -1,7 +1,5 @@
 """The store keeps what was agreed on whoever leads, and a real cluster's views determine the leader."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

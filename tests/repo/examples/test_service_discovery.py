@@ -1,7 +1,5 @@
 """Backends that come and go behind nginx, by the views of a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The tenant service on real processes loses, repeats and refuses no write while its replicas restart."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """The checks of `make check-package` find files that differ or are missing in the archives."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The configuration of services around the repository is valid, and the commands in it exist."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import tomllib

@@ -1,7 +1,5 @@
 """The version is defined in one place, and everything that names it agrees."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tomllib

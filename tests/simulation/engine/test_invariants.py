@@ -1,7 +1,5 @@
 """The checks find what they are there for."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The model of processors: hand-computed cases, and whole clusters with and without it."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

@@ -1,7 +1,5 @@
 """The scheduler makes calls in the order of their moments, and moves time with them."""
 
-from __future__ import annotations
-
 from math import inf
 
 from tests.support.stepping import SteppingScheduler

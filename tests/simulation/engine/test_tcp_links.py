@@ -1,7 +1,5 @@
 """Links that lose packets as TCP does."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

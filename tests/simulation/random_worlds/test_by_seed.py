@@ -1,7 +1,5 @@
 """Each kind of random world: that it runs, that it is replayed by its seed, and that its checks find bugs."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """The promises about whole worlds find what they are there for, in worlds that are tampered with."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

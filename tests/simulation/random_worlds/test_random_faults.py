@@ -1,7 +1,5 @@
 """Random worlds: a few seeds every day, and the command that runs many."""
 
-from __future__ import annotations
-
 import argparse
 from collections import Counter
 

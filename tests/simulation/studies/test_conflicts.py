@@ -1,7 +1,5 @@
 """The conflict study against a slow, obvious detector and against what chance alone would give."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from math import comb, sqrt
 from random import Random

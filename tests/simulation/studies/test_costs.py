@@ -1,7 +1,5 @@
 """What is counted of a view change, against the watchers of the same world."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

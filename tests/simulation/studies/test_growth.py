@@ -1,7 +1,5 @@
 """What is counted of a bootstrap, against what the same world sees; and the fit, against known powers."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.overlay.member import Endpoint

@@ -1,7 +1,5 @@
 """Bootstraps and crashes on processors such as real ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid.simulation import Processors, World

@@ -1,7 +1,5 @@
 """The expansion of the observer graph at several sizes (paper sections 4.1 and 8)."""
 
-from __future__ import annotations
-
 from math import sqrt
 
 import pytest

@@ -1,7 +1,5 @@
 """A member that is none: whatever views and alerts a test wants, behind a real admin endpoint."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager

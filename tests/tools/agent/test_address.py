@@ -1,7 +1,5 @@
 """Where an admin endpoint is."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid import Endpoint, EndpointError

@@ -1,7 +1,5 @@
 """The admin endpoint over real HTTP: what it answers, and whom it obeys."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

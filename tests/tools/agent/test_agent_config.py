@@ -1,7 +1,5 @@
 """What a configuration must not say; the field at fault is named."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Clients of the admin endpoint who send nothing, take nothing, or are too many: they keep nobody out."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,7 +1,5 @@
 """The page and the commands on a member that an application embeds, mounted or on a port of their own."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

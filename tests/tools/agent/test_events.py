@@ -1,7 +1,5 @@
 """Reports for many readers."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

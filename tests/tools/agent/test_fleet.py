@@ -1,7 +1,5 @@
 """Processes of agents: what is kept of their lines, and waiting for them."""
 
-from __future__ import annotations
-
 import json
 import sys
 from asyncio.subprocess import Process

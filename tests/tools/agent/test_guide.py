@@ -1,7 +1,5 @@
 """The guide tells of everything that there is, and its file is a good one."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import re

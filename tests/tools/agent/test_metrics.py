@@ -1,7 +1,5 @@
 """What ``/metrics`` says."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

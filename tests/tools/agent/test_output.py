@@ -1,7 +1,5 @@
 """What an agent prints when nobody reads it, or it cannot be written: nobody waits, no loss is unsaid."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

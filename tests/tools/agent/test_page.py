@@ -1,7 +1,5 @@
 """The live page in a real browser: what it shows of a cluster, also by keyboard and to screen readers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

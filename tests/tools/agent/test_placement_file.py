@@ -1,7 +1,5 @@
 """What the agent reads of a placement: where everything is, and what moved at last and why."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

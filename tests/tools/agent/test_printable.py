@@ -1,7 +1,5 @@
 """What others say of themselves, on a terminal: nothing in it is obeyed or passes for a line of ours."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """The agent's service: what it asks its member for."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """Arguments win over variables, variables over the file; what is wrong is named with where it was written."""
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import os

@@ -1,7 +1,5 @@
 """Tables for people, and their styles at a terminal only."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid._tools.agent.printable import natural

@@ -1,7 +1,5 @@
 """What a member remembers, and why whoever is gone was removed."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Results made up for the tests."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

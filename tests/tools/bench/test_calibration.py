@@ -1,7 +1,5 @@
 """The fit of the simulator's processors, against runs with known figures."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path

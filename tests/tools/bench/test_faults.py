@@ -1,7 +1,5 @@
 """Benchmarks with network faults at one member: which removals the report counts."""
 
-from __future__ import annotations
-
 import sqlite3
 import subprocess
 from asyncio import subprocess as asyncio_subprocess

@@ -1,7 +1,5 @@
 """The captions and the labels of a report's figures."""
 
-from __future__ import annotations
-
 from itertools import combinations, count
 from pathlib import Path
 

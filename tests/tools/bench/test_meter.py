@@ -1,7 +1,5 @@
 """What processes use according to /proc, and the traffic of the loopback device."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

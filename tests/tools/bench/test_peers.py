@@ -1,7 +1,5 @@
 """The peers of the benchmarks, as far as it shows without building them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Which runs share a table or figure, and what a report contains."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from html import escape
 from pathlib import Path

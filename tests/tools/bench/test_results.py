@@ -1,7 +1,5 @@
 """The figures that are calculated from the runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``--resume`` repeats only the runs without a result from the same code and machines."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

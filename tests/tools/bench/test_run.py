@@ -1,7 +1,5 @@
 """``rapid bench run`` with real processes, also when it is interrupted."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import time
@@ -120,7 +118,7 @@ def stat(process: int) -> list[str] | None:
     """State, parent and so on; None of what is not there."""
     try:
         return Path("/proc", str(process), "stat").read_text().rpartition(")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
 
 

@@ -1,7 +1,5 @@
 """The file of results."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

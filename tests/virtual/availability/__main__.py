@@ -1,7 +1,5 @@
 """Prints how this code and the last release fare in the same stories."""
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import inspect

@@ -2,8 +2,6 @@
 tests.virtual.availability.ablation.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import re

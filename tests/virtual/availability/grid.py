@@ -3,8 +3,6 @@
 A cell is named like ``silent/spike/10/leases``. Like ``membership.py``, this uses only the simulator.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import permutations, product
 from math import inf

@@ -1,7 +1,5 @@
 """Stories of faulty members and of noise. They use only the simulator."""
 
-from __future__ import annotations
-
 from functools import partial
 from math import inf
 from random import Random

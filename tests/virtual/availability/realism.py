@@ -1,7 +1,5 @@
 """Gives a world the flaws of real processes."""
 
-from __future__ import annotations
-
 from bisect import bisect
 from copy import copy
 from random import Random

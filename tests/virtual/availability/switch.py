@@ -3,8 +3,6 @@
 An override takes the original, and returns its replacement.
 """
 
-from __future__ import annotations
-
 import inspect
 import pkgutil
 from contextlib import contextmanager

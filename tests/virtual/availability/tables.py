@@ -1,7 +1,5 @@
 """Writes the section "Availability" of benchmarks/README.md to build/availability/tables.md."""
 
-from __future__ import annotations
-
 from benchmarks.paper.tables import Figure
 from tests.virtual.availability.__main__ import BUILD, ROOT, run
 

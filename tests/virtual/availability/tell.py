@@ -1,7 +1,5 @@
 """Runs stories with the library that is on the path, and prints the figures of each as a line of JSON."""
 
-from __future__ import annotations
-
 import gc
 import json
 import logging

@@ -1,7 +1,5 @@
 """The table of availability runs its stories, and its figures move when availability does."""
 
-from __future__ import annotations
-
 import asyncio
 import pkgutil
 import re

@@ -1,7 +1,5 @@
 """Stories in which the tree of a large cluster loses entries, or gets them late."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 from unittest.mock import patch

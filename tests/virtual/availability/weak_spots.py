@@ -1,7 +1,5 @@
 """Stories outside the grid, each of which needs some rule of failure detection; see ``rules.py``."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from math import inf

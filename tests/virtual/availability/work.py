@@ -1,7 +1,5 @@
 """Stories of healthy owners beside faults. Real members each hold a lock and run shards, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

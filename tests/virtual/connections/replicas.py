@@ -1,7 +1,5 @@
 """The replicas of one service in each set-up of the manual, and a count of their connections."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import contextmanager, suppress
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """A sharded service with locks, as the tests of this folder run it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import rapid

@@ -1,7 +1,5 @@
 """In each set-up of the manual, a member's connections at a start do not grow with the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from tempfile import TemporaryDirectory
 from unittest.mock import patch

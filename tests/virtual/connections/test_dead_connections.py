@@ -1,7 +1,5 @@
 """A dead connection is not a dead member, and an accepted connection is not a living one."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from functools import partial

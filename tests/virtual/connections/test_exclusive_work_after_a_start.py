@@ -1,7 +1,5 @@
 """Exclusive work begins, on one member, although some listed replicas are faulty or misnamed."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Seeds as people give them: one balanced address, and paths that lose large packets."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 

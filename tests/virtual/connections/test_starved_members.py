@@ -1,7 +1,5 @@
 """No work stands still beside a quorum: a member that gets no lease while others do loses its work."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 

@@ -109,7 +109,7 @@ async def visit(address, seeds):
     try:
         async with rapid.Cluster(address, seeds=seeds, votes=False):
             await asyncio.sleep(13)
-    except (rapid.JoinError, rapid.LeaveTimeout):
+    except rapid.JoinError, rapid.LeaveTimeout:
         pass  # the voters' events show the harm
 
 

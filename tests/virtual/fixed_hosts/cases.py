@@ -1,7 +1,5 @@
 """Enumerates the cases, and says which of them the manual promises to end without an operator."""
 
-from __future__ import annotations
-
 from itertools import combinations, permutations
 from typing import NamedTuple
 

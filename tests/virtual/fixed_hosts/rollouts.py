@@ -1,7 +1,5 @@
 """A rollout that changes the cluster's name or its secret, in any order, and may be rolled back."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

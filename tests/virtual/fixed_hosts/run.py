@@ -1,7 +1,5 @@
 """Runs one case in the simulator, with exclusive work on each host and an operator who reads the messages."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from random import Random

@@ -1,7 +1,5 @@
 """Hosts that start together with ``bootstrap_expect``, and a partition at any moment of that start."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 from typing import NamedTuple

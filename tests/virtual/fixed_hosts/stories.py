@@ -1,7 +1,5 @@
 """Enumerates stories of unlike hosts, with a partition after each step."""
 
-from __future__ import annotations
-
 import zlib
 from math import inf
 from random import Random

@@ -1,7 +1,5 @@
 """A small cluster in virtual time, one of whose members receives arbitrary messages."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import fields, replace

@@ -10,8 +10,6 @@ Where there is no atheris for the interpreter, this says so, and hypothesis draw
 finds what breaks or takes too long, and sets no limit to memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import faulthandler
 import sys

@@ -1,7 +1,5 @@
 """Initial inputs for a fuzzer: the messages of a real cluster."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from rapid.overlay.agreed_values import Value

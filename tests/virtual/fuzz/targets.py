@@ -3,8 +3,6 @@
 Each raises when a guarantee is violated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from rapid.errors import WireError

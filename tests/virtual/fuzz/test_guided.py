@@ -1,7 +1,5 @@
 """The inputs that the fuzzer starts with, and the replacement where there is no fuzzer."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import get_args

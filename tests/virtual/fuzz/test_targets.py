@@ -1,7 +1,5 @@
 """Arbitrary input of peers causes no failure."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import replace
 

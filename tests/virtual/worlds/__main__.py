@@ -1,7 +1,5 @@
 """Runs random worlds of any kind: python -m tests.virtual.worlds locks --seeds 0-4999 --jobs 2."""
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """How available a cluster was in a run, from its faults and log events alone."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import inf
 from statistics import median

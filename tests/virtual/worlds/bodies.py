@@ -1,7 +1,5 @@
 """The ways in which the work of a world waits. Most of them can lose a cancellation, or hide a step."""
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -1,7 +1,5 @@
 """Tasks of the whole process that some work happens to start. The work's end must not disturb them."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import suppress

@@ -3,8 +3,6 @@
 They import their worlds when they are called, because each kind needs only a small part of the tests.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections import Counter
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 It reads nothing of the library but what a user gets: arguments, results, errors, tokens and log events.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from contextlib import contextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What a seed decides before its world begins: members, links, clocks, and the blocks of the program."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass, replace

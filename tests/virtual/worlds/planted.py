@@ -1,7 +1,5 @@
 """Planted bugs in the real work layer. Each must break the promise that it is listed with."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The user's program, as one process runs it. Its functions report each of their steps to the ledger."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs the world of one seed."""
 
-from __future__ import annotations
-
 import logging
 import os
 import tempfile

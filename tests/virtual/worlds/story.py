@@ -1,7 +1,5 @@
 """What happens in a world: a few planned changes and faults, some of them at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from math import inf

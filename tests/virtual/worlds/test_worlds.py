@@ -1,7 +1,5 @@
 """The work layer keeps its promises in random worlds, which repeat exactly and find planted bugs."""
 
-from __future__ import annotations
-
 from functools import wraps
 from itertools import count, islice
 from random import Random

@@ -1,7 +1,5 @@
 """Checks the ticks of schedules: none runs twice, and each runs or is reported."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 from datetime import datetime

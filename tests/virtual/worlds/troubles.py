@@ -1,7 +1,5 @@
 """The faults that a story has injected. They are the only excuses that the checks accept."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
 

@@ -1,7 +1,5 @@
 """One world: its processes, the load on them, and the wait until all work runs again."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The library's event loop, with a selector that measures how long its thread waits for the GIL."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from typing import Any

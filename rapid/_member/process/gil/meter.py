@@ -4,8 +4,6 @@ A thread that waits for the GIL wakes once in each switch interval, and the kern
 wake-ups. A thread that is suspended, or waits for a processor, has none.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from contextlib import suppress

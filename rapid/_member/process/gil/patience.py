@@ -8,8 +8,6 @@ That time is the process's switch interval plus the thread's own timer slack.
   waiter goes to the back of the queue when its time is over. So a little slack puts this thread first.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from math import isclose

@@ -1,7 +1,5 @@
 """The selector of the library's event loop, which detects and counters a starvation of the GIL."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

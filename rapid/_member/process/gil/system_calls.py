@@ -4,8 +4,6 @@ Python releases the GIL for each system call, also for one that cannot block, an
 for it again. ``ctypes.PyDLL`` keeps it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

@@ -1,7 +1,5 @@
 """The library's own subscriptions, which need no task and so outlast a shutdown that cancels all tasks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A member's lease, which tells its exclusive work whether it may continue."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context

@@ -1,7 +1,5 @@
 """Detects a blocked event loop for the contexts that have no ``hung_after`` of their own."""
 
-from __future__ import annotations
-
 import asyncio
 from contextvars import copy_context
 from logging import ERROR, WARNING

@@ -1,7 +1,5 @@
 """Lists pods from the API server, with the credentials of this pod."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """The HTTPS connection to the API server, which accepts the same authorities as kubectl."""
 
-from __future__ import annotations
-
 import ssl
 from collections import Counter, deque
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Decides which pods may run a replica, and at which addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from fnmatch import fnmatchcase

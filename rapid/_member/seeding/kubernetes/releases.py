@@ -1,7 +1,5 @@
 """Finds out whether a selector omits other releases of its service."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from datetime import datetime

@@ -5,8 +5,6 @@ other and the protocol. A fixed limit would be wrong too: a distant or dead peer
 nothing. So the limit grows for as long as this member's timers show that it has time to spare.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The certificates of members, from files or from a shared secret, and the names in them."""
 
-from __future__ import annotations
-
 import codecs
 import logging
 import os
@@ -331,7 +329,7 @@ def fingerprint_files(tls: TLS) -> tuple[Fingerprint, ...]:
 def _fingerprint(path: str | os.PathLike[str]) -> Fingerprint:
     try:
         found = os.stat(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
 

@@ -4,8 +4,6 @@ These rules reject no certificate. They let an ordinary chain skip the handshake
 handshake fails, they name the likely cause, which gRPC does not.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

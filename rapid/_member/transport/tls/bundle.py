@@ -4,8 +4,6 @@ OpenSSL prefers the copy that is valid now. gRPC tries only one, the first or th
 release, so it must never see the others.
 """
 
-from __future__ import annotations
-
 import re
 import warnings
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """Provides gRPC with the current certificates, and reads the names in the certificates of peers."""
 
-from __future__ import annotations
-
 import logging
 import os
 import time

@@ -3,8 +3,6 @@
 No error of this module quotes a secret, because errors end up in logs.
 """
 
-from __future__ import annotations
-
 import codecs
 import hashlib
 import os
@@ -224,7 +222,7 @@ def _is_text_file(value: bytes) -> bool:
     """Return whether the bytes would be valid as the contents of a file with secrets."""
     try:
         return bool(parse_secrets("", [decode(value)]))
-    except (TLSError, ValueError):
+    except TLSError, ValueError:
         return False
 
 

@@ -1,7 +1,5 @@
 """Judges whether a secret is easy to guess. This finds what people type; it cannot prove randomness."""
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise
 

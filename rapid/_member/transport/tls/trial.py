@@ -4,8 +4,6 @@ The handshake runs in a child process. The caller may fork later, be patched by 
 own threads, and none of these could start and stop a server of gRPC safely.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from contextvars import Context

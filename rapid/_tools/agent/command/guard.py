@@ -6,8 +6,6 @@ own. Member and guard exchange JSON lines over the socket whose descriptor is th
 which the processes of a host share.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import select
@@ -136,7 +134,7 @@ class Guard:
             return False
         try:
             os.killpg(self._child.pid, number)
-        except (ProcessLookupError, PermissionError):
+        except ProcessLookupError, PermissionError:
             return False
         return True
 

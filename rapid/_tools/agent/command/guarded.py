@@ -1,7 +1,5 @@
 """The member's side of a guard process: starts it, passes on the lease, and learns how the command ended."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Runs a command for each item that a member owns, until the command exits or a signal arrives."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tells a guard which signals the supervisor has sent to every process of the service, as systemd does."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Diagnoses a cluster for ``rapid status``: compares the members' reports to find problems and remedies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterable

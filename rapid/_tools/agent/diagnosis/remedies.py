@@ -1,7 +1,5 @@
 """Builds the advice of ``rapid status`` that depends on how the members are set up."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Diagnosis rules for the application: its health, its exclusive work and its locks."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

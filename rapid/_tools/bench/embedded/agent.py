@@ -1,7 +1,5 @@
 """A plain program, without tuning, with the options and output that the harness expects of a peer."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import signal

@@ -1,7 +1,5 @@
 """Gives each member of a process its own copy of the library's caches, as it would have on its own host."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context

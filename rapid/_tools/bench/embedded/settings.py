@@ -1,7 +1,5 @@
 """Builds the settings of a benchmark's members, and describes the settings and code that a member runs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict

@@ -4,8 +4,6 @@ The archive has ``source`` (the package and the peers' Python code), ``venv`` (t
 folder for each peer), and ``java`` if a peer needs it and the host has none.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Measures the offsets of the hosts' clocks from the controller's, as NTP does."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from typing import NamedTuple

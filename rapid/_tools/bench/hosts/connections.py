@@ -1,7 +1,5 @@
 """Connects to the hosts of an inventory, chooses their addresses, and disconnects."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from contextlib import suppress

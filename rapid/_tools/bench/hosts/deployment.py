@@ -1,7 +1,5 @@
 """The processes of one run, spread over the hosts."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json
@@ -219,7 +217,7 @@ class RemoteDeployment:
             try:
                 report = {**event["report"], "t": event["report"]["t"] - self._clocks[host].offset}
                 agent.take(json.dumps(report).encode())
-            except (KeyError, TypeError, ValueError):
+            except KeyError, TypeError, ValueError:
                 self._problems.append(f"host {host.name}: {agent} printed {event['report']!r}, not a report")
                 self._interrupt()
         self._fleet.notify()

@@ -1,7 +1,5 @@
 """Reads an Ansible inventory into the commands that log in to its hosts."""
 
-from __future__ import annotations
-
 import codecs
 import ipaddress
 import math

@@ -1,7 +1,5 @@
 """The controller's connection to the worker on one host."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os
@@ -161,7 +159,7 @@ class Link:
                     self._has_answered = True
                     self._dispatch(json.loads(text))
             cause = self._explain(self._process.wait(SILENCE))
-        except (TimeoutError, subprocess.TimeoutExpired):
+        except TimeoutError, subprocess.TimeoutExpired:
             cause = f"{'lost' if self._has_answered else 'unreachable'}: no answer for {SILENCE:g} s"
         except ValueError as problem:
             cause = f"its worker sent an invalid message: {problem}"

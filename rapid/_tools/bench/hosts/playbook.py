@@ -1,7 +1,5 @@
 """Runs a playbook through ansible-runner. Ansible itself, which is under the GPL, is a separate process."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The hosts of an inventory as a testbed: installs the software, deploys each run, and fetches the logs."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tarfile

@@ -1,7 +1,5 @@
 """Provides Python libraries for a host, which needs neither pip nor the internet."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Agreed values between real members, and in their state files."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

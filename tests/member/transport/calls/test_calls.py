@@ -1,7 +1,5 @@
 """Calls between real transports on loopback: what arrives, and what each error promises."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

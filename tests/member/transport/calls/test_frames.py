@@ -1,7 +1,5 @@
 """Messages arrive whole however they are split into frames, and malformed frames are rejected."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Raw clients of a member: what they send, and how their streams end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from datetime import timedelta
@@ -34,7 +32,7 @@ async def call(
             await exchange.done_writing()
             while await exchange.read() is not grpc.aio.EOF:
                 continue
-        except (grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
+        except grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError:
             pass  # the status says how it has ended
         return await exchange.code(), str(await exchange.details())
 

@@ -1,7 +1,5 @@
 """Two authorities."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``TLS()`` refuses exactly those authorities with which gRPC cannot complete a handshake."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from ipaddress import ip_address

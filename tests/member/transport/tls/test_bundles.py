@@ -1,7 +1,5 @@
 """``TLS()`` judges a bundle as gRPC will: members connect with it, or it is refused with the cause."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections import Counter

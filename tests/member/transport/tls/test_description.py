@@ -1,7 +1,5 @@
 """What a TLS may be made of, and which names it covers."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from datetime import timedelta

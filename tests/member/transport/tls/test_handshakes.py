@@ -1,7 +1,5 @@
 """TLS between transports on loopback: who is let in, who is not, and what is told of it."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

@@ -1,7 +1,5 @@
 """TLS between whole members: who joins, and who does not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import grpc

@@ -1,7 +1,5 @@
 """What happens when the files change."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Who a stream speaks for."""
 
-from __future__ import annotations
-
 import grpc
 
 from rapid import Endpoint

@@ -1,7 +1,5 @@
 """The installed gRPC decides on an unusual chain, wherever ``TLS()`` is called."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys
@@ -188,7 +186,7 @@ def test_the_caller_does_not_even_import_grpc_so_it_may_fork(files):
 def test_a_sandbox_without_loopback_refuses_nothing(files):
     try:
         run_command(*unshare("-n", "true"))
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("needs unshare and user namespaces")
     done = run_command(*unshare("-n", sys.executable, "-c", PROGRAM + "load()"), *map(str, files.values()))
     assert DOUBTED in done.stderr

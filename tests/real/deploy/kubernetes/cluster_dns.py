@@ -1,7 +1,5 @@
 """The real CoreDNS, with the plug-ins and options that the manual of Kubernetes gives as its default."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection

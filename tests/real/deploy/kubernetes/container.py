@@ -1,7 +1,5 @@
 """Stands in for the container runtime and the image: runs this checkout's code in a bubblewrap sandbox."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The real etcd, kube-apiserver and kube-controller-manager, with RBAC, on a private network."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import ssl
@@ -76,7 +74,7 @@ class Api:
         """Send a request, and return the response. Waits out a restart. Raises Refused."""
         try:
             return self._send(method, path, body)
-        except (OSError, HTTPException, Refused):
+        except OSError, HTTPException, Refused:
             if not self._restarting.locked():
                 raise
         with self._restarting:
@@ -107,7 +105,7 @@ class Api:
     def has(self, path: str) -> bool:
         try:
             self._send("GET", path)
-        except (OSError, Refused):
+        except OSError, Refused:
             return False
         return True
 

@@ -1,7 +1,5 @@
 """The applied manifest, and the promises that every scenario must keep."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import shutil

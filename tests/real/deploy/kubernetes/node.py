@@ -1,7 +1,5 @@
 """Stands in for the scheduler, and for the kubelets of two hosts: their heartbeats and their loops."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

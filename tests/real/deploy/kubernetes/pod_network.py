@@ -1,7 +1,5 @@
 """Stands in for the network plug-in: gives each pod a namespace and an address, and enforces policies."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator, Mapping
 from itertools import count

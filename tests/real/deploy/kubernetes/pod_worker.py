@@ -1,7 +1,5 @@
 """Runs one pod as the kubelet does: volumes, variables, probes, restarts, preStop and the grace period."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os
@@ -167,7 +165,7 @@ class PodWorker:
                 connection.request("GET", probe["httpGet"]["path"], headers={"User-Agent": "kube-probe/1"})
                 response = connection.getresponse()
                 body: Resource = json.load(response)
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return {}
         if "cluster_id" in body:
             self.cluster_ids.add(body["cluster_id"])

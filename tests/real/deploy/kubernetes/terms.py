@@ -1,7 +1,5 @@
 """Reads from the logs of application pods who worked on which shard, and when."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from math import inf

@@ -1,7 +1,5 @@
 """An application that keeps its handlers by their paths."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

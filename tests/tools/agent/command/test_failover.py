@@ -1,7 +1,5 @@
 """Three real processes at default settings through ten kills, stops and restarts: ``make failover``."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

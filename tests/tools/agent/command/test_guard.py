@@ -1,7 +1,5 @@
 """The guard ends a command and all its processes, whatever happens to the member or to the guard."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """``rapid run``, as an operator uses it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The data store under a black hole: the detector that it is compared with, and the figure."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The benchmark of service discovery: its figures, and a small run where nginx is installed."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The record of exclusive work, and what is computed from it."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

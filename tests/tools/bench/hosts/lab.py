@@ -4,8 +4,6 @@ A host has its own processes, accounts, home directory, /tmp and /var/tmp, and c
 and known hosts are created for the lab. The machine's own SSH configuration is neither read nor changed.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

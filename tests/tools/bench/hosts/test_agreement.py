@@ -1,7 +1,5 @@
 """Six hosts over SSH measure what one machine measures, also with delay and wrong clocks."""
 
-from __future__ import annotations
-
 import statistics
 import subprocess
 import sys

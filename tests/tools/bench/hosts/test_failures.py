@@ -1,7 +1,5 @@
 """Each failure names the host and the cause. The fixture ``lab`` checks that nothing is left behind."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

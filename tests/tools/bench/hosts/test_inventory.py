@@ -1,7 +1,5 @@
 """Ansible reads the inventory. An invalid one is refused with the cause, before anything connects."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

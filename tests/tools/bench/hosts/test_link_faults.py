@@ -1,7 +1,5 @@
 """A link fault drops the faulty member's packets in one direction, unknown to the sender, and no others."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import socket

@@ -1,7 +1,5 @@
 """Faults of one member that stay, and the time within which the manual promises that all work runs again."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The promises that a crossed world checks at each step of its work. A broken one ends the run."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Runs the crossed world of one seed."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 import traceback

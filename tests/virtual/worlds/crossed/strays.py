@@ -1,7 +1,5 @@
 """What careless work leaves behind: schedulers that nobody stops, and helpers that survive a cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

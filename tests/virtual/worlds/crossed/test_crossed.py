@@ -1,7 +1,5 @@
 """All blocks together keep their promises under the test kit's random faults, which find planted bugs."""
 
-from __future__ import annotations
-
 import pytest
 
 from rapid._features.messaging.inbox import Inbox

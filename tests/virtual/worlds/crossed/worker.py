@@ -1,7 +1,5 @@
 """The program of a crossed world. Handlers and ticks take locks, holders call shards, and ticks publish."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar, copy_context

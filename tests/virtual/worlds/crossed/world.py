@@ -1,7 +1,5 @@
 """One crossed world: random faults of the test kit, and then the checks that all work goes on and ends."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import Counter

@@ -3,8 +3,6 @@
 An event returns the seconds for which it goes on.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from rapid.protocol.messages import Decided, GossipBatch

@@ -1,7 +1,5 @@
 """A large cluster in three zones or regions. Each member has a core of its own, at the measured costs."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 

@@ -1,7 +1,5 @@
 """Draws a large world from a seed, and holds each of its episodes against the manual."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Describes a host: its hardware, its Python and its network."""
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

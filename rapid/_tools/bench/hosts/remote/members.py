@@ -1,7 +1,5 @@
 """The processes of one run on a host."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess
@@ -121,5 +119,5 @@ def _condense(line: bytes) -> Any:
     """Return a report without its unused fields, or the line itself if it is not a report."""
     try:
         return {name: value for name, value in json.loads(line).items() if name not in _UNUSED_FIELDS}
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return line.decode(errors="replace")

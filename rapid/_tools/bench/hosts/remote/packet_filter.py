@@ -4,8 +4,6 @@ The process runs under a group id of its own, which identifies its sockets. A dr
 return an error to the sender, so outgoing packets are diverted to this host itself and dropped on arrival.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ parts, such as ``members.signal``, and gives the arguments. A request with an ``
 of one without is sent as the event ``problem``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Several members of a kinship cluster in one process; see benchmarks/peers/README.md."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -1,7 +1,5 @@
 """An application whose tasks are functions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """The signals of a worker process; a test calls what is connected."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Workers in this process, each with plugins of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from collections.abc import Callable
