@@ -4,8 +4,6 @@ A session for each mutant would take a second to start. So the tests are collect
 a fork in which its function has other code. It meets only the tests that reach its statement, fastest first.
 """
 
-import __future__
-
 import gc
 import importlib
 import os
@@ -131,7 +129,7 @@ def _mutate(module: ModuleType, variant: Variant) -> None:
     source = variant.source
     if function.__closure__:  # the new code must use the same cell, even if the mutant has lost its super()
         source = f"class Owner:\n{indent(source, ' ')}\n     __class__"
-    exec(compile(source, module.__file__, "exec", __future__.annotations.compiler_flag), names)
+    exec(compile(source, module.__file__, "exec"), names)
     if function.__closure__:  # it calls super(), which compiles only in a class
         names = vars(names["Owner"])
     for part in ("__code__", "__defaults__", "__kwdefaults__"):

@@ -18,7 +18,7 @@ from rapid.settings import Settings
 
 BASES = {"lan": Settings.lan, "wan": Settings.wan, "local": Settings.local}
 """The default settings for each kind of network."""
-KINDS = {field.name: {"int": int, "float": float}[str(field.type)] for field in dataclasses.fields(Settings)}
+KINDS = {field.name: field.type for field in dataclasses.fields(Settings)}
 """The type of each setting, by name. Each float is a number of seconds."""
 
 Reader = Callable[[object], Any]

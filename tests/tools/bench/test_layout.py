@@ -100,7 +100,7 @@ def test_an_impossible_command_starts_nothing(arguments, tmp_path):
 def test_every_time_is_slowed_and_no_count(factor):
     usual, slowed = Settings.lan(), slow_settings(factor, 0)
     for field in fields(usual):
-        expected = getattr(usual, field.name) * (1 if field.type == "int" else factor)
+        expected = getattr(usual, field.name) * (1 if field.type is int else factor)
         if field.name == "rejoin_damping":
             expected = min(expected, 86_000)  # a day would be refused
         assert getattr(slowed, field.name) == expected
