@@ -115,8 +115,8 @@ def make(
     return Case(capacities, rows, before, zone_of)
 
 
-Placed = dict[str, str]
-Values = dict[str, float]
+type Placed = dict[str, str]
+type Values = dict[str, float]
 
 
 def declared(case: Case, seconds: float) -> tuple[Placed | None, Plan | None]:

@@ -32,7 +32,7 @@ TASKS = 200
 """The tasks that take different names while the memory is watched."""
 PROCESSES = multiprocessing.get_context("spawn")
 
-Hold = Callable[[str], AbstractContextManager[object]]
+type Hold = Callable[[str], AbstractContextManager[object]]
 
 
 def find_ports(count: int) -> list[int]:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import rapid
 
-Scrape = Callable[[str], Coroutine[None, None, None]]
+type Scrape = Callable[[str], Coroutine[None, None, None]]
 
 
 def find_owned(cluster: rapid.Cluster, targets: Iterable[str]) -> set[str]:

@@ -2,7 +2,7 @@
 
 import re
 from contextlib import suppress
-from typing import Protocol, TypeAlias, overload
+from typing import Protocol, overload
 
 from rapid.errors import SettingsError
 
@@ -16,7 +16,7 @@ class TimeDelta(Protocol):
         """Return the length in seconds."""
 
 
-Duration: TypeAlias = float | str | TimeDelta
+type Duration = float | str | TimeDelta
 """A number of seconds, a ``timedelta``, or text such as ``"500ms"``, ``"5m"`` and ``"1h30m"``."""
 
 _UNITS = {

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
-Trace = dict[str, Any]
+type Trace = dict[str, Any]
 """The events of one run, with their times."""
 _GAP = 0.1
 """The shortest time without a transaction that counts as a gap, in seconds."""

@@ -19,7 +19,7 @@ TIMEOUT = 4.0
 PAUSE = 0.05
 """Seconds before a serialiser that was deposed, but is still the first of the living, takes a new term."""
 
-Message = dict[str, Any]
+type Message = dict[str, Any]
 
 
 class Heartbeats:

@@ -16,7 +16,7 @@ from typing import Any
 from benchmarks.busy.loads import Load
 
 SIZE = 3
-Size = Callable[[], int]
+type Size = Callable[[], int]
 
 
 @asynccontextmanager

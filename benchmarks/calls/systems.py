@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 
-Call = Callable[[bytes], Awaitable[bytes]]
+type Call = Callable[[bytes], Awaitable[bytes]]
 
 
 @asynccontextmanager

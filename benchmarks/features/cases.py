@@ -29,7 +29,7 @@ WINDOW = 0.3
 BURST = 500
 TOKEN = os.urandom(16).hex()
 
-Case = Callable[["Scene", int], Coroutine[Any, Any, None]]
+type Case = Callable[[Scene, int], Coroutine[Any, Any, None]]
 CASES: dict[str, tuple[Case, int, str, tuple[str, ...]]] = {}
 
 

@@ -39,7 +39,7 @@ class Context(NamedTuple):
     """Blocks until all members of the start are ready."""
 
 
-Program = Callable[[Context], Awaitable[None]]
+type Program = Callable[[Context], Awaitable[None]]
 
 
 async def _serve(update: Callable[[], Awaitable[object]], context: Context) -> None:

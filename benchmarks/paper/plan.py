@@ -136,7 +136,7 @@ class Batch:
         return max(*durations, sum(durations) / self.jobs)
 
 
-Batches = Iterator[tuple[Sequence[Step], int]]
+type Batches = Iterator[tuple[Sequence[Step], int]]
 """The steps and the jobs of each batch."""
 
 

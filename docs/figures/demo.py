@@ -34,7 +34,7 @@ text{font:13px ui-monospace,SFMono-Regular,Menlo,Consolas,"DejaVu Sans Mono",mon
 .passing{visibility:hidden!important} .last{visibility:visible!important}}
 """
 
-Line = tuple[tuple[str, str], ...]
+type Line = tuple[tuple[str, str], ...]
 """Its characters, each with the classes of its colour."""
 
 

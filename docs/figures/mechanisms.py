@@ -11,7 +11,7 @@ WIDTH = 860
 BACK, GREY, TEXT, FAINT = "#14181e", "#4a5462", "#d7dce2", "#9aa4b2"
 BLUE, RED, GREEN, YELLOW = "#79c0ff", "#ff7b72", "#7ee787", "#e3b341"
 
-Point = tuple[float, float]
+type Point = tuple[float, float]
 
 
 def layers() -> str:

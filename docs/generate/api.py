@@ -130,7 +130,7 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
     bases = ", ".join(
         found.code(base) for base in node.bases if not is_internal(found.module, found.code(base))
     )
-    lines = [f"class {found.name}({bases})" if bases else f"class {found.name}"]
+    lines = [f"class {found.name}{_type_parameters(node)}" + (f"({bases})" if bases else "")]
     if constructor := parts.pop("__init__", None):
         lines.append(_signature(constructor, found.name))
     yield _code("\n".join(lines))
@@ -184,6 +184,8 @@ def _field_text(found: Definition) -> str:
 
 def _assignment(found: Definition) -> str:
     node = found.node
+    if isinstance(node, ast.TypeAlias):
+        return f"type {found.name}{_type_parameters(node)} = {found.code(node.value)}"
     assert isinstance(node, ast.Assign | ast.AnnAssign)
     text = found.name
     if isinstance(node, ast.AnnAssign):
@@ -197,6 +199,10 @@ def _assignment(found: Definition) -> str:
     return text
 
 
+def _type_parameters(node: ast.ClassDef | ast.TypeAlias | Function) -> str:
+    return f"[{', '.join(map(ast.unparse, node.type_params))}]" if node.type_params else ""
+
+
 def _signature(found: Definition, constructor_of: str = "") -> str:
     node = found.node
     assert isinstance(node, Function)
@@ -207,7 +213,7 @@ def _signature(found: Definition, constructor_of: str = "") -> str:
     if not constructor_of:
         marks = sorted(_decorators(found, node) & {"classmethod", "staticmethod"})
         keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
-        start = "".join(f"@{mark}\n" for mark in marks) + f"{keyword} {found.name}("
+        start = "".join(f"@{mark}\n" for mark in marks) + f"{keyword} {found.name}{_type_parameters(node)}("
         end += f" -> {found.code(node.returns)}" if node.returns else ""
     line = start + ", ".join(parameters) + end
     return line if len(line) <= WIDTH else "\n".join([start, *(f"    {one}," for one in parameters), end])
@@ -226,7 +232,7 @@ def _parameters(found: Definition, arguments: ast.arguments) -> Iterator[str]:
             yield "/"
     if arguments.vararg or arguments.kwonlyargs:
         yield "*" + (describe(arguments.vararg) if arguments.vararg else "")
-    yield from map(describe, arguments.kwonlyargs, arguments.kw_defaults)
+    yield from map(describe, arguments.kwonlyargs, arguments.kw_defaults, strict=True)
     if arguments.kwarg:
         yield "**" + describe(arguments.kwarg)
 

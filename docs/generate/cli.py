@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from docs.generate import markdown
 from rapid.cli import COMMANDS, whole_parser
 
-Explained = dict[tuple[str, str], str]
+type Explained = dict[tuple[str, str], str]
 """For each usage and its text, the first command that has it. Later commands refer to that one."""
 
 

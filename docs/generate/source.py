@@ -68,7 +68,7 @@ def definitions(module: str, body: list[ast.stmt]) -> Iterator[Definition]:
         match node:
             case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef():
                 yield Definition(module, node.name, node, ast.get_docstring(node))
-            case ast.Assign(targets=[target]) | ast.AnnAssign(target=target):
+            case ast.Assign(targets=[target]) | ast.AnnAssign(target=target) | ast.TypeAlias(name=target):
                 match target:
                     case ast.Name(id=name) | ast.Attribute(value=ast.Name(id="self"), attr=name):
                         yield Definition(module, name, node, _string(following))
@@ -127,7 +127,7 @@ def public() -> dict[str, dict[str, Definition]]:
             found.name
             for found in definitions(module, tree(module).body)
             if not found.name.startswith("_")
-            if found.doc or not isinstance(found.node, ast.Assign | ast.AnnAssign)
+            if found.doc or not isinstance(found.node, ast.Assign | ast.AnnAssign | ast.TypeAlias)
         ]
         modules[module] = {name: found for name in exported if (found := resolve(module, name))}
     return modules

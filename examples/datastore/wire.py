@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-Message = dict[str, Any]
-Answer = Callable[[Message], Awaitable[Message]]
+type Message = dict[str, Any]
+type Answer = Callable[[Message], Awaitable[Message]]
 
 _LINE_LIMIT = 64 * 1024 * 1024
 """Bytes: one line may hold what a server has missed."""

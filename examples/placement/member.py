@@ -8,7 +8,7 @@ import rapid
 from examples.placement.tables import placement
 from rapid.declarative import DataError, Infeasible, Placed, Placement, Plan, SolveTimeout
 
-Work = Callable[[str, rapid.FencingToken], Awaitable[object]]
+type Work = Callable[[str, rapid.FencingToken], Awaitable[object]]
 """Works on a shard until it is cancelled."""
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import rapid
 from examples.service_discovery.nginx import Nginx, NoNginx
 
-Told = Callable[[Collection[str]], object]
+type Told = Callable[[Collection[str]], object]
 
 
 class Balancer:

@@ -22,7 +22,7 @@ IDLE = 1.0
 FLUSH_TIMEOUT = 0.5
 """Seconds that the end of a process or of a member waits for what was logged before."""
 
-Emit = Callable[[], None]
+type Emit = Callable[[], None]
 
 
 class LogThread:

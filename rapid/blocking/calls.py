@@ -8,7 +8,7 @@ import asyncio
 import os
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from rapid._base.concurrency import green
 from rapid._base.concurrency.futures import uncancellable_future
@@ -17,11 +17,10 @@ from rapid._base.concurrency.threads import start_loop
 from rapid._base.concurrency.waiting import wait_for_all
 from rapid.errors import StateError
 
-Result = TypeVar("Result")
-Start = Callable[[], Coroutine[Any, Any, Result]]
+type Start[Result] = Callable[[], Coroutine[Any, Any, Result]]
 
 
-class _Call(Generic[Result]):
+class _Call[Result]:
     """One coroutine that a thread is waiting for, with its result. Its methods run on the event loop."""
 
     def __init__(self, start: Start[Result]) -> None:
@@ -81,7 +80,7 @@ class CallLoop:
                 loop, self._loop = self._loop, None
                 loop.call_soon_threadsafe(loop.stop)
 
-    def run(self, start: Start[Result]) -> Result:
+    def run[Result](self, start: Start[Result]) -> Result:
         """Run a coroutine on the event loop with the caller's context variables, and wait for its result.
 
         An exception in the caller, such as Ctrl-C, cancels the coroutine, and is raised after its clean-up.

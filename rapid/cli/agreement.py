@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
-View = Mapping[str, Any]
+type View = Mapping[str, Any]
 """A report of ``rapid agent --json`` whose event is ``view``."""
 
 

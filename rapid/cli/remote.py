@@ -32,7 +32,7 @@ _ROUTE = (
     r"|targets|livez|readyz|update|leave|release-seat|force-new-cluster)$"
 )
 
-Answer = dict[str, Any]
+type Answer = dict[str, Any]
 
 
 class Refused(RapidError):

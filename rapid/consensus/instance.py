@@ -1,15 +1,13 @@
 """One agreement: acceptor, coordinator and learner of one member in one epoch."""
 
 from collections.abc import Hashable, Mapping
-from typing import TypeVar
 
 from rapid.consensus.quorum import classic_quorum, fast_quorum, tolerance
 from rapid.consensus.statements import FAST, NO_RANK, Accept, Prepare, Promise, Rank, Vote
 from rapid.overlay.cut import CutDigest
 
-Statement = Prepare | Promise | Accept | Vote
-LastVote = tuple[Rank, CutDigest | None]
-Key = TypeVar("Key", bound=Hashable)
+type Statement = Prepare | Promise | Accept | Vote
+type LastVote = tuple[Rank, CutDigest | None]
 
 
 class Instance:
@@ -184,7 +182,7 @@ class Instance:
     def _quorum(self, rank: Rank) -> int:
         return fast_quorum(self.n) if rank == FAST else classic_quorum(self.n)
 
-    def _count_once(self, counted: Mapping[Key, int], key: Key, voters: int) -> int:
+    def _count_once[Key: Hashable](self, counted: Mapping[Key, int], key: Key, voters: int) -> int:
         """Return the bitmap of those ``voters`` that have not yet been counted in this round.
 
         A voter that has already made a different choice is left out, and counted in ``conflicts``.

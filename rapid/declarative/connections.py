@@ -5,7 +5,7 @@ import sqlite3
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from rapid.declarative.database import Database
 from rapid.declarative.sqlite import SQLite, open_file
@@ -14,7 +14,7 @@ from rapid.errors import MissingExtraError, SettingsError, StateError
 if TYPE_CHECKING:
     import psycopg
 
-Connection: TypeAlias = "sqlite3.Connection | psycopg.Connection[Any]"
+type Connection = sqlite3.Connection | psycopg.Connection[Any]
 
 
 def adapt(connection: Connection) -> Database:

@@ -13,7 +13,7 @@ from rapid.declarative.policy import Kind
 from rapid.declarative.queries import Bound
 from rapid.declarative.tables import PREVIOUS, Relation, Snapshot
 
-Cell = tuple[str, str, int]
+type Cell = tuple[str, str, int]
 """A *decision*, which is one field whose value the solver chooses: its table, column and row number."""
 
 

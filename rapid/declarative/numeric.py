@@ -26,7 +26,7 @@ TRANSPARENT = (exp.Paren, exp.Coalesce, exp.Min, exp.Max)
 _CONVERTS = "converts"
 """The ``meta`` key of a column used as a number: whether SQLite converts text such as ``'40'`` there."""
 
-Row = tuple[object, ...]
+type Row = tuple[object, ...]
 
 
 @dataclass(frozen=True)

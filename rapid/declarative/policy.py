@@ -17,7 +17,7 @@ from rapid._member.parsing import decode
 from rapid.declarative.dialect import HIDDEN, find_ambiguity, protect, restore
 from rapid.declarative.errors import PolicyError
 
-PolicySource = str | bytes | PathLike[str]
+type PolicySource = str | bytes | PathLike[str]
 FILE_LIMIT = 16 << 20
 """The maximum size of a policy file in bytes."""
 NEAR_MISSES = {

@@ -6,9 +6,7 @@ literals too. Constant subexpressions are folded here and never reach the solver
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
-T = TypeVar("T")
 TRUE, FALSE = 1, -1
 LARGEST = 2**53
 """Every integer up to this is exact as a float."""
@@ -131,7 +129,7 @@ class Program:
         if self._is_over():
             raise Interrupted
 
-    def metered(self, rows: Iterable[T]) -> Iterator[T]:
+    def metered[T](self, rows: Iterable[T]) -> Iterator[T]:
         """Yield a query's rows, and raise if the deadline passes or the program becomes too large."""
         for row in rows:
             self._spend(1)

@@ -19,7 +19,7 @@ FORMAT = 1
 MESSAGE_LIMIT = 1000
 """The maximum number of characters of an error message that are published."""
 
-Owners = Mapping[Any, str]
+type Owners = Mapping[Any, str]
 """The endpoint of each shard."""
 
 

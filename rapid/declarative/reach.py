@@ -13,7 +13,7 @@ from rapid.declarative.database import quoted
 from rapid.declarative.judge import sql
 from rapid.declarative.queries import Bound, Query, conjuncts, own_aggregates
 
-InvalidWhen = Callable[[exp.Column], str | None]
+type InvalidWhen = Callable[[exp.Column], str | None]
 """Returns SQL that is true if a column's value is invalid for this use; None if it is always valid."""
 
 

@@ -33,10 +33,10 @@ class Truth:
     false: int
 
 
-Value = int | float | str | bytes | Number | Truth | None
-Row = tuple[int, tuple[Any, ...]]
+type Value = int | float | str | bytes | Number | Truth | None
+type Row = tuple[int, tuple[Any, ...]]
 """The literal that is true if the row exists, and the items that SQLite computed."""
-Compute = Callable[[Sequence[Row]], Value]
+type Compute = Callable[[Sequence[Row]], Value]
 """Computes a value from the rows of a group, or from a single row."""
 
 

@@ -21,7 +21,7 @@ WIDEST = 100_000
 HEADER = 8
 """Bytes of the length that precedes each message."""
 
-Expression = tuple[Mapping[int, int], int]
+type Expression = tuple[Mapping[int, int], int]
 """The coefficient of each variable, and a constant."""
 
 

@@ -49,7 +49,7 @@ class FailureDetector(Protocol):
         raise NotImplementedError
 
 
-FailureDetectorFactory = Callable[[], FailureDetector]
+type FailureDetectorFactory = Callable[[], FailureDetector]
 
 
 @public_value

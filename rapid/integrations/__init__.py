@@ -3,5 +3,5 @@
 from rapid import blocking
 from rapid.cluster import Cluster
 
-AnyCluster = Cluster | blocking.Cluster
+type AnyCluster = Cluster | blocking.Cluster
 """A member, asynchronous or blocking."""

@@ -11,7 +11,7 @@ from rapid.integrations import AnyCluster
 from rapid.integrations.tally import ChangeCounts
 from rapid.views.status import MemberState, MemberStatus
 
-Sample = tuple[int, tuple[str, ...]]
+type Sample = tuple[int, tuple[str, ...]]
 """A value, and the values of the metric's attributes."""
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from contextvars import Context
 from math import inf
 from multiprocessing.util import Finalize
-from typing import Any, TypeVar
+from typing import Any
 
 import rapid
 from rapid import blocking, discovery
@@ -34,8 +34,7 @@ from rapid.integrations import AnyCluster
 from rapid.integrations.topic_member import Outcome, TopicMember
 from rapid.integrations.topic_relay import Relay
 
-GivenCluster = AnyCluster | Callable[[], AnyCluster]
-Result = TypeVar("Result")
+type GivenCluster = AnyCluster | Callable[[], AnyCluster]
 
 WARNING_INTERVAL = 10.0
 """Seconds between two warnings of one kind."""
@@ -132,7 +131,7 @@ class Topic:
             raise SettingsError("cluster", f"it returned {found!r}; expected a rapid.Cluster")
         return cluster
 
-    async def _run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+    async def _run[Result](self, coroutine: Coroutine[Any, Any, Result]) -> Result:
         if environment().is_virtual:  # virtual time has no threads
             return await coroutine
 

@@ -1,12 +1,7 @@
 """A dictionary of bounded size, for anything that peers can make grow."""
 
-from typing import TypeVar
 
-Key = TypeVar("Key")
-Value = TypeVar("Value")
-
-
-class BoundedDict(dict[Key, Value]):
+class BoundedDict[Key, Value](dict[Key, Value]):
     """Keeps the ``limit`` entries that were assigned last, the oldest first. Only assignment is bounded."""
 
     def __init__(self, limit: int) -> None:

@@ -5,14 +5,13 @@ such as the digest, is computed again only for the touched pages.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from rapid.overlay.member import Endpoint, Member
 from rapid.overlay.ring_storage import Block, Ring
 from rapid.overlay.steps import Work
 
-_T = TypeVar("_T")
-Summary = Callable[[tuple[Member, ...]], _T]
+type Summary[T] = Callable[[tuple[Member, ...]], T]
 """A pure function of a page's members. It is the key of its results, so define it at module level."""
 
 
@@ -28,7 +27,7 @@ class Page(dict[Summary[Any], Any]):
         self.block = block
         self.members: tuple[Member, ...] = tuple(map(by_endpoint.__getitem__, block.endpoints))
 
-    def __missing__(self, summary: Summary[_T]) -> _T:
+    def __missing__[T](self, summary: Summary[T]) -> T:
         result = self[summary] = summary(self.members)
         return result
 

@@ -21,7 +21,7 @@ from functools import lru_cache
 from itertools import chain, repeat
 from operator import itemgetter
 from struct import Struct, pack
-from typing import Any, TypeVar
+from typing import Any
 
 from xxhash import xxh64_digest, xxh64_intdigest
 
@@ -37,8 +37,7 @@ HALF = 1 << 63
 """Keys are signed: they range from ``-HALF`` to ``HALF - 1``."""
 _LANE = 9
 """The bytes for each key when many are packed into one integer: eight, and one that absorbs carries."""
-_T = TypeVar("_T")
-_Source = tuple[Sequence[int], Sequence[Endpoint], bytes]
+type _Source = tuple[Sequence[int], Sequence[Endpoint], bytes]
 
 
 def pack_keys(endpoints: Sequence[Endpoint], k: int) -> Iterator[Sequence[int]]:
@@ -57,7 +56,7 @@ def pack_keys(endpoints: Sequence[Endpoint], k: int) -> Iterator[Sequence[int]]:
         yield keys
 
 
-def _hash_column(parts: list[_T], encode: Callable[[_T], bytes], factor: int, k: int) -> Iterator[int]:
+def _hash_column[T](parts: list[T], encode: Callable[[T], bytes], factor: int, k: int) -> Iterator[int]:
     """Hash the hosts or ports of many endpoints, and yield one large integer for each of the K rings.
 
     The integer holds every hash times ``factor``, side by side, so one multiplication or addition serves all

@@ -5,7 +5,6 @@ and returns its result. The units are counted and not timed, so the steps are th
 """
 
 from collections.abc import Generator, Iterator, Sequence
-from typing import Generic, TypeVar
 
 STEP = 8000
 """The work after which a step ends."""
@@ -14,26 +13,25 @@ PAUSE = 1e-6
 AT_ONCE = 256
 """The number of members that a computation handles between two yields."""
 
-_T = TypeVar("_T")
-Work = Generator[int, None, _T]
+type Work[T] = Generator[int, None, T]
 
 
-def complete(work: Work[_T]) -> _T:
+def complete[T](work: Work[T]) -> T:
     """Run a computation to its end, and return its result."""
     try:
         while True:
             next(work)
     except StopIteration as done:
-        result: _T = done.value
+        result: T = done.value
         return result
 
 
-class Computation(Generic[_T]):
+class Computation[T]:
     """A computation in progress. ``result`` exists once :meth:`advance` has returned True."""
 
-    def __init__(self, work: Work[_T]) -> None:
+    def __init__(self, work: Work[T]) -> None:
         self._work = work
-        self.result: _T
+        self.result: T
 
     def advance(self) -> bool:
         """Run one step, and return whether it was the last."""
@@ -47,7 +45,7 @@ class Computation(Generic[_T]):
         return False
 
 
-def portions(items: Sequence[_T]) -> Iterator[Sequence[_T]]:
+def portions[T](items: Sequence[T]) -> Iterator[Sequence[T]]:
     """Split a sequence into slices of :data:`AT_ONCE` items."""
     for start in range(0, len(items), AT_ONCE):
         yield items[start : start + AT_ONCE]

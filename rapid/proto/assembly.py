@@ -6,7 +6,7 @@ between. Each step yields the messages that it completes, usually none.
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from rapid.errors import WireError
 from rapid.overlay import memory_size
@@ -34,8 +34,7 @@ from rapid.proto.values import (
 from rapid.protocol.catch_up import CUTS_LIMIT
 from rapid.protocol.messages import Cuts, Decided, GossipBatch, Header, Message, NewClusterForced, Snapshot
 
-_T = TypeVar("_T")
-Steps = Iterator[list[Message]]
+type Steps = Iterator[list[Message]]
 
 
 def read_header(raw: pb.Header, sender: Endpoint) -> Header:
@@ -318,7 +317,7 @@ class _GossipBatch(_WithCuts):
         yield []
 
 
-def _run(steps: Work[_T]) -> Generator[list[Message], None, _T]:
+def _run[T](steps: Work[T]) -> Generator[list[Message], None, T]:
     """Run a computation in steps that yield no messages, and return its result."""
     computation = Computation(steps)
     while not computation.advance():

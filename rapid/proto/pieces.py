@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from rapid.consensus.statements import Accept, Prepare, Promise, Vote
 from rapid.detection.alert import Alert
@@ -32,9 +32,8 @@ _STATEMENT = 64
 _GROUP = 32
 """The number of members that are measured together, which is several times faster than one by one."""
 
-_Item = TypeVar("_Item")
-_Change = Removal | Member | Part
-_Statement = Prepare | Promise | Accept | Vote
+type _Change = Removal | Member | Part
+type _Statement = Prepare | Promise | Accept | Vote
 
 
 class LargeMessage:
@@ -69,7 +68,7 @@ class LargeMessage:
             yield encoded
 
 
-Encoded = bytes | LargeMessage
+type Encoded = bytes | LargeMessage
 
 
 class _Piece:
@@ -178,15 +177,15 @@ class _Runs:
         self._total += cost
         return cost
 
-    def of(
-        self, items: Iterable[_Item], size: Callable[[_Item], int], units: Callable[[_Item], int]
-    ) -> list[tuple[int, list[_Item]]]:
+    def of[Item](
+        self, items: Iterable[Item], size: Callable[[Item], int], units: Callable[[Item], int]
+    ) -> list[tuple[int, list[Item]]]:
         """Split items into lists that each fit into one piece of a large message; return each with its size.
 
         ``size`` returns an item's bytes, and ``units`` its decoding cost.
         """
-        runs: list[tuple[int, list[_Item]]] = []
-        room, taken, run = self._limit, 0, list[_Item]()
+        runs: list[tuple[int, list[Item]]] = []
+        room, taken, run = self._limit, 0, list[Item]()
         for item in items:
             item_size = size(item)
             cost = self._cost(item_size, units(item))

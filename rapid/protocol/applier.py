@@ -7,7 +7,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.steps import PAUSE, Computation
 
-Apply = Callable[[Configuration, Cut], Configuration]
+type Apply = Callable[[Configuration, Cut], Configuration]
 
 
 class Applier:

@@ -124,7 +124,7 @@ class Closed:
     epoch = attempt = leave = timer = move = forcing = None
 
 
-Part = JoinAttempt | RejoinCheck | Probation | JoinTimer | Forcing | LeaveProcedure
+type Part = JoinAttempt | RejoinCheck | Probation | JoinTimer | Forcing | LeaveProcedure
 
 
 def _earliest(*parts: Part | None) -> float:

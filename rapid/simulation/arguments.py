@@ -9,8 +9,8 @@ from rapid.overlay.member import ClusterId, Endpoint, as_endpoint, checked_clust
 from rapid.settings import require_consistent
 from rapid.simulation.errors import ScenarioError
 
-Address = str | Endpoint
-Addresses = Address | Sequence[Address] | None
+type Address = str | Endpoint
+type Addresses = Address | Sequence[Address] | None
 """One address, several, or None for all."""
 
 

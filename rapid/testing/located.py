@@ -13,4 +13,4 @@ class HasEndpoint(Protocol):
     def endpoint(self) -> Endpoint: ...
 
 
-Located = HasEndpoint | Endpoint | str
+type Located = HasEndpoint | Endpoint | str

@@ -17,8 +17,8 @@ from rapid.testing.network import each_of
 if TYPE_CHECKING:
     from rapid.testing.connection_faults import ConnectionFaults
 
-OwnKind = Callable[[str, float], Awaitable[object]]
-Kinds = Iterable[str | OwnKind] | Mapping[Any, float]
+type OwnKind = Callable[[str, float], Awaitable[object]]
+type Kinds = Iterable[str | OwnKind] | Mapping[Any, float]
 
 KINDS = {
     "crash": 2,

@@ -12,7 +12,7 @@ from rapid.overlay.member import Endpoint, as_endpoint
 if TYPE_CHECKING:
     from rapid.testing.engine.wires import VirtualHost
 
-App = Callable[[Cluster], Awaitable[object]]
+type App = Callable[[Cluster], Awaitable[object]]
 
 BACKOFF = 1.0
 """Seconds before a supervised program tries again to join."""

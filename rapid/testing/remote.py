@@ -12,7 +12,7 @@ from rapid._member.process.environment import Environment, current, environment
 from rapid.testing.engine.connections import Pipe
 from rapid.testing.engine.wires import VirtualHost
 
-Call = Callable[[], object]
+type Call = Callable[[], object]
 
 
 class Remote:

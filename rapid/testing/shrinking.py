@@ -4,11 +4,8 @@ import traceback
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import combinations
-from typing import TypeVar
 
 from rapid.testing.faults import Fault
-
-Item = TypeVar("Item")
 
 RUNS = 150
 """The most runs spent on shrinking one failure."""
@@ -66,7 +63,7 @@ def shrink_failure(
     return smallest
 
 
-def _shrink(items: Sequence[Item], fails: Callable[[list[Item]], bool]) -> tuple[list[Item], bool]:
+def _shrink[Item](items: Sequence[Item], fails: Callable[[list[Item]], bool]) -> tuple[list[Item], bool]:
     """Return a small subset of ``items`` that fails, and whether the search ended within :data:`RUNS`.
 
     Omitting a fault changes the timing of everything after it, so a subset may fail although a larger one

@@ -10,7 +10,7 @@ from rapid._base.grpc_import import grpc
 from rapid._member.transport.grpc_options import Options
 from rapid.errors import BindError
 
-Metadata = Sequence[tuple[str, str | bytes]]
+type Metadata = Sequence[tuple[str, str | bytes]]
 
 EOF = grpc.aio.EOF
 BROKEN = grpc.StatusCode.UNAVAILABLE, "socket closed"

@@ -18,7 +18,7 @@ from rapid.testing.faults import ActiveFault
 from rapid.testing.located import Located
 from rapid.testing.network import each_of
 from rapid.testing.programs import Program
-from rapid.testing.virtual_hosts import Hosts, Launched, VirtualHosts
+from rapid.testing.virtual_hosts import Hosts, VirtualHosts
 
 
 class VirtualFaults(VirtualHosts):
@@ -85,11 +85,11 @@ class VirtualFaults(VirtualHosts):
                 if host.process is process and not self._scheduler.has_ended:
                     self._kill(host, fault, silent=host.is_off)
 
-        await asyncio.gather(*map(stop, hosts, programs))
+        await asyncio.gather(*map(stop, hosts, programs, strict=True))
         return fault
 
     @overload
-    async def restart(self, member: Launched) -> Launched: ...  # type: ignore[overload-overlap]  # the first wins
+    async def restart[Launched: Program](self, member: Launched) -> Launched: ...  # type: ignore[overload-overlap]  # the first wins
     @overload
     async def restart(self, member: Located) -> Cluster: ...
     async def restart(self, member: Located) -> Any:

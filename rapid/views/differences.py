@@ -8,7 +8,7 @@ from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint, Member
 from rapid.views.view import Change, View, ViewChange, ViewGap
 
-Call = tuple[Callable[[Any], object], object]
+type Call = tuple[Callable[[Any], object], object]
 """A callback and its argument."""
 
 

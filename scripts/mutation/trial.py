@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from textwrap import indent
 from types import ModuleType
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import pytest
 from _pytest.runner import runtestprotocol
@@ -35,8 +35,6 @@ VARIABLES = {
 MEMORY_LIMIT = 2 << 30
 SLOWER, SLACK = 3, 0.4
 """A test may take so many times its usual CPU time, plus so many seconds: many mutants never end."""
-
-_T = TypeVar("_T")
 
 
 class TrialError(Exception):
@@ -136,7 +134,7 @@ def _mutate(module: ModuleType, variant: Variant) -> None:
         setattr(function, part, getattr(names[name], part))
 
 
-def _fork(work: Callable[[], _T]) -> _T | None:
+def _fork[T](work: Callable[[], T]) -> T | None:
     """Return the result of work in a fork, or None when a test has failed or has taken too long."""
     reading, writing = os.pipe()
     if not (pid := os.fork()):

@@ -1,7 +1,5 @@
 """The rules of agreement, each with a test that fails without it (Fast Paxos; paper section 4.3)."""
 
-from typing import TypeVar
-
 import pytest
 
 from rapid.consensus.instance import Instance, LastVote, pick_value
@@ -11,14 +9,13 @@ from rapid.overlay.cut import CutDigest
 A = CutDigest(b"a" * 16)
 B = CutDigest(b"b" * 16)
 C = CutDigest(b"c" * 16)
-Kind = TypeVar("Kind")
 
 
 def bits(*members: int) -> int:
     return sum(1 << member for member in members)
 
 
-def pending_messages(instance: Instance, kind: type[Kind]) -> list[Kind]:
+def pending_messages[Kind](instance: Instance, kind: type[Kind]) -> list[Kind]:
     return [fact for fact in instance.pending_messages if isinstance(fact, kind)]
 
 

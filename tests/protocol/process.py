@@ -1,7 +1,7 @@
 """One node without any other: what it is told, and what it puts out."""
 
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from rapid.consensus.statements import NO_RANK
 from rapid.overlay.configuration import Configuration
@@ -16,7 +16,6 @@ from tests.protocol.builders import new_node
 from .harness import at, view
 
 LAN = Settings.lan()
-Kind = TypeVar("Kind")
 
 
 class Process:
@@ -26,14 +25,14 @@ class Process:
         self.node = new_node(at(number), options.pop("settings", LAN), Random(number), **options)
         self.outputs: list[Output] = []
 
-    def events(self, kind: type[Kind]) -> list[Kind]:
+    def events[Kind](self, kind: type[Kind]) -> list[Kind]:
         return [event for event in self._events() if isinstance(event, kind)]
 
     def _events(self) -> list[Event]:
         self.outputs += self.node.drain()
         return [output.event for output in self.outputs if isinstance(output, Notify)]
 
-    def sent(self, kind: type[Kind]) -> list[tuple[Endpoint, Kind]]:
+    def sent[Kind](self, kind: type[Kind]) -> list[tuple[Endpoint, Kind]]:
         self.outputs += self.node.drain()
         sends = [output for output in self.outputs if isinstance(output, Send)]
         return [(output.to, output.message) for output in sends if isinstance(output.message, kind)]

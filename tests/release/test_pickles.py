@@ -78,7 +78,7 @@ def keep_shared(description, other):
     if isinstance(description, dict):
         return {name: keep_shared(one, other[name]) for name, one in description.items() if name in other}
     if isinstance(description, list) and len(description) == len(other):
-        return list(map(keep_shared, description, other))
+        return list(map(keep_shared, description, other, strict=True))
     return description
 
 

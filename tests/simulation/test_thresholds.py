@@ -25,7 +25,7 @@ def test_each_threshold_is_lowered_in_some_world_and_restored_after_an_error():
     usual, lowest = read_values(), read_values()
     for seed in range(20):
         with pytest.raises(KeyError), lower_thresholds(Random(seed)):  # noqa: PT012 - the error ends the context
-            lowest = list(map(min, lowest, read_values()))
+            lowest = list(map(min, lowest, read_values(), strict=True))
             raise KeyError
         assert read_values() == usual
     assert all(low < value for low, value in zip(lowest, usual, strict=True))

@@ -12,9 +12,9 @@ from typing import Any
 
 from rapid._base.concurrency.tasks import create_held_task
 
-Outcome = tuple[Any, BaseException | None]
+type Outcome = tuple[Any, BaseException | None]
 """The result of a call and None, or None and its exception."""
-Spawn = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
+type Spawn = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
 """Creates a task, and holds it until it is done."""
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
 from threading import Condition
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from rapid._base.concurrency import green
 from rapid._base.concurrency.originals import RLock
@@ -12,8 +12,6 @@ from rapid._base.concurrency.originals import RLock
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop, Task
     from asyncio import Future as LoopFuture
-
-Result = TypeVar("Result")
 
 
 def create_future() -> Future[Any]:
@@ -24,7 +22,7 @@ def create_future() -> Future[Any]:
     return future
 
 
-def settle(future: Future[Result], function: Callable[[], Result]) -> None:
+def settle[Result](future: Future[Result], function: Callable[[], Result]) -> None:
     """Call a function, and complete a future with its result or exception."""
     try:
         result = function()
@@ -34,7 +32,7 @@ def settle(future: Future[Result], function: Callable[[], Result]) -> None:
         future.set_result(result)
 
 
-def submit(coroutine: Coroutine[Any, Any, Result], loop: AbstractEventLoop) -> Future[Result]:
+def submit[Result](coroutine: Coroutine[Any, Any, Result], loop: AbstractEventLoop) -> Future[Result]:
     """Run a coroutine on ``loop`` from any thread, and return a future from :func:`create_future`."""
     future: Future[Result] = create_future()
 
@@ -65,7 +63,7 @@ def uncancellable_future() -> Future[Any]:
     return future
 
 
-def resolve(future: Future[Result] | LoopFuture[Result] | None, result: Result) -> None:
+def resolve[Result](future: Future[Result] | LoopFuture[Result] | None, result: Result) -> None:
     """Set the result of a future that is not done yet."""
     if future is not None and not future.done():
         future.set_result(result)

@@ -25,7 +25,7 @@ OLDEST_GEVENT = 24
 EXIT_TIMEOUT = 1.0
 """Seconds for which the end of the process waits for the library's threads."""
 
-Waiter = tuple[Callable[[float | None], object], Callable[[], None]]
+type Waiter = tuple[Callable[[float | None], object], Callable[[], None]]
 """A pair of functions: one sleeps with a timeout in seconds, and the other wakes it from any thread."""
 
 _own_threads: set[int] = set()

@@ -6,15 +6,13 @@ from collections.abc import AsyncIterator, Coroutine
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
 from math import inf
-from typing import Any, TypeVar, cast
-
-Result = TypeVar("Result")
+from typing import Any, cast
 
 _held: dict[asyncio.AbstractEventLoop, set[asyncio.Task[Any]]] = {}
 """Only the thread of a loop changes its set."""
 
 
-def create_held_task(coroutine: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+def create_held_task[Result](coroutine: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
     """Create a task that lives until it is done or its loop is closed, even if nothing else refers to it."""
     loop = asyncio.get_running_loop()
     task = loop.create_task(coroutine)

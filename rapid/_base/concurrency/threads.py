@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from types import ModuleType, SimpleNamespace
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from rapid._base.concurrency import green, originals
 from rapid._base.concurrency.futures import settle, uncancellable_future
@@ -19,8 +19,6 @@ from rapid._base.concurrency.waiting import Event, wait_for_result
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
-
-Result = TypeVar("Result")
 
 
 class Thread(Protocol):
@@ -61,7 +59,7 @@ def start_application_thread(function: Callable[[], object], name: str, *, inher
     return thread
 
 
-def call_on_thread(function: Callable[[], Result], name: str) -> Future[Result]:
+def call_on_thread[Result](function: Callable[[], Result], name: str) -> Future[Result]:
     """Call a function on a new OS thread, and return a future of its result."""
     future: Future[Result] = uncancellable_future()
     start_thread(lambda: settle(future, function), name)
@@ -162,7 +160,7 @@ def start_loop(name: str) -> AbstractEventLoop:
     return loop
 
 
-def run_loop(main: Coroutine[Any, Any, Result]) -> Result:
+def run_loop[Result](main: Coroutine[Any, Any, Result]) -> Result:
     """Run a coroutine like ``asyncio.run``, on a library loop. Call it on one of the library's threads."""
     import asyncio
 

@@ -7,12 +7,11 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from math import inf
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from rapid._base.concurrency import green
 from rapid._base.concurrency.originals import Lock, RLock, monotonic
 
-Result = TypeVar("Result")
 SIGNAL_PAUSE = 0.1
 """Seconds between two checks for Ctrl-C on Windows, where no signal interrupts the wait for a lock."""
 
@@ -69,7 +68,7 @@ def _block_thread() -> Iterator[green.Waiter]:
     yield sleep, wake
 
 
-class Queue(Generic[Result]):
+class Queue[Result]:
     """A thread-safe queue with one reader. gevent replaces the standard queues with unsafe ones."""
 
     def __init__(self) -> None:
@@ -98,7 +97,7 @@ def wait_for_all(futures: Iterable[Future[Any]], timeout: float | None = None) -
     return all(done.wait(None if until is None else until - monotonic()) for done in events)
 
 
-def wait_for_result(future: Future[Result], timeout: float | None = None) -> Result:
+def wait_for_result[Result](future: Future[Result], timeout: float | None = None) -> Result:
     """Wait for a future and return its result, like ``future.result(timeout)`` but safe under gevent."""
     if not wait_for_all([future], timeout):
         raise TimeoutError

@@ -15,9 +15,9 @@ PARK = 2.0
 BUSY = "busy"
 """The refusal of a non-waiting request for a held lock. Any other refusal describes an overload."""
 
-Stamp = tuple[int, int]
+type Stamp = tuple[int, int]
 """A session number or fencing token: the grantor's view version, and the next value of its counter."""
-Verdict = Stamp | str
+type Verdict = Stamp | str
 """The token of a grant, or the reason for a refusal."""
 
 _STAMP_LIMIT = 1 << 64

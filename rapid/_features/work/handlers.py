@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING
 
 from rapid._base.isolation import isolate
 from rapid._features.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request, call_service, check_bytes
@@ -10,7 +10,7 @@ from rapid._features.work.on_thread import Abandoned
 from rapid._features.work.origin import Origin
 from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
-from rapid.views.hashing import Key
+from rapid.views.hashing import RingKey
 
 if TYPE_CHECKING:
     from rapid._features.work.reporter import Reporter
@@ -23,7 +23,7 @@ ERROR_LIMIT = 1000
 """The maximum number of characters of a handler's exception that are sent to the caller."""
 
 
-class Handlers(Generic[Key]):
+class Handlers[Key: RingKey]:
     """Answers calls to the items that this member owns, by running the application's ``handle``.
 
     Args:

@@ -3,13 +3,13 @@
 import asyncio
 from collections.abc import Callable, Collection
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any
 
 from rapid._features.work.calls import check_bytes
 from rapid._member.process.clock import clock
 from rapid._member.runtime.services.stop import POLL
 from rapid.errors import LeaseLost
-from rapid.views.hashing import Key
+from rapid.views.hashing import RingKey
 
 if TYPE_CHECKING:
     from rapid._features.work.reporter import Reporter
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from rapid._features.work.transfer import Transfers
 
 
-class HandOff(Generic[Key]):
+class HandOff[Key: RingKey]:
     """Hands off the items that a view has moved to another member: drains, saves and sends each one."""
 
     def __init__(self, block: BlockState[Key], reporter: Reporter, transfers: Transfers[Key]) -> None:

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from threading import current_thread
 from typing import Any
 
-from rapid._base.concurrency.futures import Result, create_future, submit
+from rapid._base.concurrency.futures import create_future, submit
 from rapid._base.concurrency.threads import run_loop, start_thread
 from rapid._base.concurrency.waiting import Event, wait_for_all, wait_for_result
 from rapid._base.log import log
@@ -60,7 +60,7 @@ class LoopBlock:
         wait_for_all([self._ended])
         return self._ended.exception()
 
-    def call(self, call: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+    def call[Result](self, call: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
         """Run a call to an item's owner on the context's event loop, and wait for the response."""
         if self._end is None or self._ended.done():
             raise StateError("calls are possible only inside the context; use it in `with`")

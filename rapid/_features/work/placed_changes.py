@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from rapid._base.concurrency.calling import attempt_apart
 from rapid._features.work.assignment import Table
@@ -13,7 +13,7 @@ from rapid._features.work.steps import start_task
 from rapid._member.process.clock import clock
 from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
-from rapid.views.hashing import Key
+from rapid.views.hashing import RingKey
 from rapid.views.view import Change, Evicted, OtherClusterFound, RejoinFailed, View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 BUFFER = 1024
 """The maximum number of views that wait for their placement; :class:`rapid.Changes` buffers as many."""
 
-Place = Callable[[View], Awaitable[Mapping[Key, str | Endpoint | None]]]
+type Place[Key: RingKey] = Callable[[View], Awaitable[Mapping[Key, str | Endpoint | None]]]
 """Takes a view and returns the owner of each shard, waiting until the placement is known."""
 
 
-class PlacedChanges(Generic[Key]):
+class PlacedChanges[Key: RingKey]:
     """Iterates over membership changes, and delays each view until ``place`` has assigned the shards.
 
     The views keep their order. Other changes are returned at once, and the end of a membership drops the

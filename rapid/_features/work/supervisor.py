@@ -22,7 +22,7 @@ from collections.abc import AsyncIterator, Collection, Coroutine
 from concurrent.futures import Future
 from itertools import islice
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any
 
 from rapid._base.concurrency.futures import uncancellable_future
 from rapid._base.concurrency.tasks import shield_from_anyio
@@ -42,7 +42,7 @@ from rapid._member.process.clock import clock
 from rapid._member.runtime.services.kept_items import Kept
 from rapid._member.runtime.services.lease_rules import GOES_ON, Loss, Offer
 from rapid.errors import MetadataError
-from rapid.views.hashing import Key
+from rapid.views.hashing import RingKey
 from rapid.views.view import (
     Evicted,
     OtherClusterFound,
@@ -70,7 +70,7 @@ _CANCELLED = (
 )
 
 
-class Supervisor(Generic[Key]):
+class Supervisor[Key: RingKey]:
     """Runs one context of shards or a singleton, from :meth:`enter` to :meth:`exit`, on one event loop.
 
     Args:
@@ -552,7 +552,7 @@ class Supervisor(Generic[Key]):
                 self._retired.set_result(None)
 
 
-async def _in_turns(terms: list[Term[Key]]) -> AsyncIterator[Term[Key]]:
+async def _in_turns[Key: RingKey](terms: list[Term[Key]]) -> AsyncIterator[Term[Key]]:
     """Yield the terms, and let the event loop take a turn after each batch."""
     for number, term in enumerate(terms, 1):
         yield term

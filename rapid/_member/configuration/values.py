@@ -21,7 +21,7 @@ BASES = {"lan": Settings.lan, "wan": Settings.wan, "local": Settings.local}
 KINDS = {field.name: field.type for field in dataclasses.fields(Settings)}
 """The type of each setting, by name. Each float is a number of seconds."""
 
-Reader = Callable[[object], Any]
+type Reader = Callable[[object], Any]
 
 NEXT_PAIR = re.compile(r"[,;\s]\s*[^\s,;=]+\s*=")
 """Matches a value that seems to continue with another ``KEY=VALUE``."""

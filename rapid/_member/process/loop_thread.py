@@ -25,7 +25,7 @@ THREAD_LOST = "the library's thread has failed: its members are closed"
 UNHANDLED = "an exception on the library's loop was not handled"
 """The names of this module's log events."""
 
-Lost = Callable[[BaseException], None]
+type Lost = Callable[[BaseException], None]
 
 
 def _nothing_to_do(error: BaseException) -> None:

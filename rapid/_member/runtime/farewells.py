@@ -8,7 +8,7 @@ from rapid._base.log import log
 FAREWELL_TIMEOUT = 0.5
 """Seconds that a leave waits for the features' last messages, which only spare the others a false alarm."""
 
-Farewell = Callable[[], Coroutine[object, object, None]]
+type Farewell = Callable[[], Coroutine[object, object, None]]
 
 
 class Farewells:

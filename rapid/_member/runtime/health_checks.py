@@ -9,11 +9,11 @@ from rapid._base.log import log
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member, NodeId
 
-HealthCheck = Callable[[Member], Awaitable[bool]]
+type HealthCheck = Callable[[Member], Awaitable[bool]]
 """Returns whether a member is healthy. Awaited on the library's own event loop and thread: it must not
 block, and cannot use objects of another event loop."""
 
-Process = tuple[Endpoint, NodeId]
+type Process = tuple[Endpoint, NodeId]
 """A process's identity: endpoint and node id."""
 
 DEPARTURE = 0.25

@@ -14,7 +14,7 @@ down as if there were no inbox."""
 FEW_ALERTS = 16
 """The most alerts and consensus messages in a gossip batch that may be queued. It bounds the memory."""
 
-Received = tuple[Message, Hashable]
+type Received = tuple[Message, Hashable]
 
 
 class Inbox:

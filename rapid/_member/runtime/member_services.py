@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from rapid._member.runtime.feed import Changes, Feed
     from rapid._member.runtime.member_run import MemberRun
     from rapid._member.runtime.options import Options
-    from rapid._member.runtime.services import Services, Shared
+    from rapid._member.runtime.services import Services
     from rapid._member.runtime.services.agreed_values import ValueWriter
     from rapid._member.runtime.services.calls import Calls
     from rapid._member.runtime.services.setup import Setup
@@ -135,7 +135,7 @@ class MemberServices:
     def after_close(self, function: Callable[[], object]) -> None:
         self._feed.ended.add_done_callback(lambda _: function())
 
-    def shared(self, factory: Callable[[Services], Shared]) -> Shared:
+    def shared[Shared](self, factory: Callable[[Services], Shared]) -> Shared:
         with self._sharing:
             if factory not in self._shared:
                 self._shared[factory] = factory(self)

@@ -7,7 +7,7 @@ from rapid._member.runtime.feed import Feed
 from rapid._member.runtime.services.lease import copy_context_without_work
 from rapid.views.view import View
 
-Predicate = Callable[[View], bool]
+type Predicate = Callable[[View], bool]
 
 
 class ViewWaits:

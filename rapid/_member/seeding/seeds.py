@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from rapid._member.seeding.directory import Registration
 
-SeedProvider = Callable[[], Awaitable[Iterable[str | Endpoint]]]
+type SeedProvider = Callable[[], Awaitable[Iterable[str | Endpoint]]]
 """Returns the current seeds, as ``host:port`` or endpoints. It is called at every attempt to join, and
 periodically afterwards. It runs on the library's event loop and thread: it must not block, and cannot use
 objects of another event loop."""

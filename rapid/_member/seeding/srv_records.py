@@ -26,7 +26,7 @@ GRACE = 0.5
 ATTEMPTS = 16
 """The most sockets that one query opens."""
 
-Addresses = list[tuple[Any, ...]]
+type Addresses = list[tuple[Any, ...]]
 
 
 @dataclass

@@ -37,7 +37,7 @@ LONGEST_PAUSE = 10.0
 of the platform that exclusive work survives."""
 SEARCH = f"{PROVIDER}'s search for other releases"
 
-OnList = Callable[[Sequence[Endpoint], float, Details], bool]
+type OnList = Callable[[Sequence[Endpoint], float, Details], bool]
 """Receives a witness's list, the start time of its look-up, and its details. Returns whether the witness
 blocks the member's work."""
 

@@ -17,7 +17,7 @@ SPANS = 4
 UNKNOWN_SPAN = 3600 * SECOND
 """A record of version 1 has no spans, so all ticks within this time before its last one count as started."""
 
-Span = tuple[int, int]
+type Span = tuple[int, int]
 
 
 class Progress(NamedTuple):

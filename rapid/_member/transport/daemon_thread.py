@@ -3,14 +3,11 @@
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from rapid._base.concurrency.threads import start_application_thread, start_thread
 
-Result = TypeVar("Result")
 
-
-async def on_daemon_thread(function: Callable[[], Result], *, of_application: bool = False) -> Result:
+async def on_daemon_thread[Result](function: Callable[[], Result], *, of_application: bool = False) -> Result:
     """Call a function on a thread of its own, and return or raise what it does.
 
     A name server or a file system can hang for long. Python would wait for the threads of

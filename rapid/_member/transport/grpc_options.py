@@ -7,7 +7,7 @@ tests/member/transport/test_grpc_options.py observes their effects, with the old
 from rapid._member.transport.capacity import MAX_CONNECTIONS
 from rapid.settings import Settings, stretch
 
-Options = list[tuple[str, int]]
+type Options = list[tuple[str, int]]
 
 RECEIVE_SLACK = 1024
 """Bytes by which a frame may exceed its limit before gRPC rejects it. Up to there, this library rejects and

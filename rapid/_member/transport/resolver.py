@@ -32,7 +32,7 @@ DENIALS = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 LOOKUPS_DELAYED = "name_lookups_delayed"
 LOOKUPS = "name_lookups"
 
-LookUp = Callable[[str, int], Awaitable[list[tuple[Any, ...]]]]
+type LookUp = Callable[[str, int], Awaitable[list[tuple[Any, ...]]]]
 """A replacement for :func:`getaddrinfo`."""
 
 

@@ -17,7 +17,7 @@ from rapid._base.system.unix import socket
 _UNKNOWN_STATUS = 255
 """The exit status of a process whose fork server ended first."""
 
-_Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+type _Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class ForkedProcess:

@@ -26,7 +26,7 @@ ALERTS = 50_000
 EPOCHS = 4
 """The number of views whose alerts are kept. Alerts about the next view may arrive before that view."""
 
-Origin = tuple[str, int]
+type Origin = tuple[str, int]
 """The cluster id and version of the view that an alert is about."""
 
 

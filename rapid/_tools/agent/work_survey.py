@@ -18,7 +18,7 @@ REUSED = 1.0
 ABANDONED = 100
 """The maximum number of remembered contexts that no member offers any more. The latest are kept."""
 
-Survey = Callable[[], Awaitable[Mapping[Endpoint, tuple[WorkStatus, ...] | None]]]
+type Survey = Callable[[], Awaitable[Mapping[Endpoint, tuple[WorkStatus, ...] | None]]]
 
 
 class Workers:

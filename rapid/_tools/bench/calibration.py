@@ -16,7 +16,7 @@ from rapid.errors import RapidError
 from rapid.simulation import InvariantViolation, Processors, World
 from rapid.simulation.scenarios import sample_running
 
-Figures = Mapping[str, float]
+type Figures = Mapping[str, float]
 """Measured values of a cluster, by name."""
 
 BOOTSTRAP, CRASH = "bootstrap", "crash"

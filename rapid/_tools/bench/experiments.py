@@ -8,8 +8,8 @@ from rapid._tools.bench.faults import flipflop, loss, noise
 from rapid._tools.bench.network import inbound, outbound
 from rapid._tools.bench.trial import RESTARTED, Trial
 
-Options = Mapping[str, float]
-Steps = Callable[[Trial, Options], Awaitable[None]]
+type Options = Mapping[str, float]
+type Steps = Callable[[Trial, Options], Awaitable[None]]
 
 COLD = "bootstrap-cold"
 """The name of ``bootstrap`` with ``--cold``. It differs, so that no table or figure mixes them."""

@@ -18,7 +18,7 @@ from rapid._tools.bench.results import compute_values, is_disturbed, measure_oth
 from rapid._tools.bench.runs import Run
 from rapid._tools.bench.store import OK
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 FORMATS = ("csv", "json")
 _NOT_TEXT = re.compile(
     r"\s*[=+\-@].*|[\t\r].*"  # a formula

@@ -6,14 +6,13 @@ import time
 from collections.abc import Iterable, Iterator
 from importlib.util import find_spec
 from types import TracebackType
-from typing import TYPE_CHECKING, Self, TextIO, TypeVar
+from typing import TYPE_CHECKING, Self, TextIO
 
 from rapid._base.system.processes import is_broken_pipe
 
 if TYPE_CHECKING:
     from rich.progress import Progress as Bars
 
-T = TypeVar("T")
 QUIET = 2.0
 """Seconds between progress lines when standard error is not a terminal."""
 
@@ -86,7 +85,7 @@ class Progress:
             self._bars.stop()
 
 
-def followed(results: Iterable[T], total: int, what: str) -> Iterator[T]:
+def followed[T](results: Iterable[T], total: int, what: str) -> Iterator[T]:
     """Yield the results as they come, and show how many of ``total`` there are."""
     with Progress(1) as progress:
         progress.begin(what)

@@ -6,7 +6,7 @@ from rapid._tools.bench.experiments import START
 from rapid._tools.bench.tables import NOTHING
 
 SYSTEMS = ("Rapid", "Rapid-C", "Memberlist", "ZooKeeper")
-Published = Mapping[int, Sequence[str]]
+type Published = Mapping[int, Sequence[str]]
 """For each cluster size, the paper's value for each system. A tilde marks one read off a chart."""
 
 BOOTSTRAP_SECONDS = {1000: (30, 38, 43, 33), 2000: (50, 80, 100, 160)}

@@ -26,7 +26,7 @@ from rapid._tools.bench.tables import find_title, format_markdown, spread
 from rapid._tools.bench.terms import list_terms
 from rapid.errors import MissingExtraError, RapidError
 
-Row = Sequence[str]
+type Row = Sequence[str]
 
 HEADINGS = {
     "bootstrap": "Forming a cluster from running processes",

@@ -13,7 +13,7 @@ from rapid.durations import parse_seconds
 from rapid.errors import RapidError, SettingsError
 from rapid.settings import Settings
 
-Changes = Mapping[str, Any]
+type Changes = Mapping[str, Any]
 """Values of settings, by name."""
 MAX_VARIANTS = 10_000
 _EXAMPLE = "k=5,10,15 or, for settings that change together, k/h/l=5/4/2,10/9/3"

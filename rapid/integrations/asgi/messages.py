@@ -9,12 +9,12 @@ from typing import Any
 
 from rapid.errors import WireError
 
-Scope = MutableMapping[str, Any]
-Message = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[Message]]
-Send = Callable[[Message], Awaitable[None]]
-Application = Callable[[Scope, Receive, Send], Awaitable[None]]
-Headers = Iterable[tuple[bytes, bytes]]
+type Scope = MutableMapping[str, Any]
+type Message = MutableMapping[str, Any]
+type Receive = Callable[[], Awaitable[Message]]
+type Send = Callable[[Message], Awaitable[None]]
+type Application = Callable[[Scope, Receive, Send], Awaitable[None]]
+type Headers = Iterable[tuple[bytes, bytes]]
 
 EVENT_STREAM = b"text/event-stream"
 NOT_EXECUTED = ((b"rapid-outcome", b"not-executed"), (b"retry-after", b"1"))

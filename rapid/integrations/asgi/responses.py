@@ -16,7 +16,7 @@ from rapid.integrations.asgi.messages import (
     header,
 )
 
-BeginStream = Callable[[bool], Awaitable[Send | None]]
+type BeginStream = Callable[[bool], Awaitable[Send | None]]
 """Starts a stream, given whether it is an event stream. Returns its ``send``, or None if refused."""
 
 

@@ -72,7 +72,7 @@ class Unreachable(NamedTuple):
     reason: AlertReason
 
 
-Step = ProbeJoiner | CheckJoiner | Verified | Unreachable
+type Step = ProbeJoiner | CheckJoiner | Verified | Unreachable
 NOTHING: Sequence[Step] = ()
 
 

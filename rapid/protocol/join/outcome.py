@@ -17,4 +17,4 @@ class GaveUp(NamedTuple):
     reason: str
 
 
-Outcome = FoundCluster | GaveUp
+type Outcome = FoundCluster | GaveUp

@@ -184,4 +184,4 @@ class Withdrawing:
         return True
 
 
-Phase = Asking | Waiting | Observed | Withdrawing
+type Phase = Asking | Waiting | Observed | Withdrawing

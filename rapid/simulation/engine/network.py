@@ -14,7 +14,7 @@ RETRANSMISSION_TIMEOUT = 0.204
 STALL_LIMIT = 10.0
 """Seconds without progress after which the transport's keepalive replaces a connection."""
 
-Delivery = Callable[[], object]
+type Delivery = Callable[[], object]
 
 
 @dataclass(eq=False, slots=True)

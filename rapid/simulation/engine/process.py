@@ -16,7 +16,7 @@ from rapid.protocol.outputs import Event
 from rapid.settings import Settings
 from rapid.simulation.links import Link
 
-SimulatedHealthCheck = Callable[[Endpoint], bool | None]
+type SimulatedHealthCheck = Callable[[Endpoint], bool | None]
 """Returns whether the member at an address is healthy, or None for a check that never ends."""
 
 

@@ -91,7 +91,7 @@ class Processors:
         )
 
 
-Step = tuple[float, Callable[..., None], tuple[Any, ...]]
+type Step = tuple[float, Callable[..., None], tuple[Any, ...]]
 """One unit of work: its CPU seconds, and the handler and arguments to call afterwards."""
 
 

@@ -22,10 +22,10 @@ MET_AFTER = 3.0
 """The probe intervals for which a seed must connect two clusters before they count as having met."""
 SAMPLE_INTERVAL = 0.1
 
-Item = tuple[int, str]
+type Item = tuple[int, str]
 """The number of a service, and the name of one of its items."""
-Worker = tuple[Process, ClusterId]
-Pair = frozenset[ClusterId]
+type Worker = tuple[Process, ClusterId]
+type Pair = frozenset[ClusterId]
 
 
 class OneOwner:

@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 from contextvars import copy_context
 from importlib import import_module
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from rapid._member.process.environment import environment
 from rapid.testing.engine.escapes import replaced
@@ -14,10 +14,8 @@ from rapid.testing.engine.escapes import replaced
 if TYPE_CHECKING:
     from rapid.testing.engine.scheduler import Scheduler
 
-Result = TypeVar("Result")
 
-
-def call_inline(function: Callable[..., Result], *arguments: Any) -> Result:
+def call_inline[Result](function: Callable[..., Result], *arguments: Any) -> Result:
     """Call a function as a worker thread would: without a running event loop."""
     loop = asyncio.get_running_loop()
     asyncio._set_running_loop(None)

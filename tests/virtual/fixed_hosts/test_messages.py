@@ -70,7 +70,7 @@ async def test_a_failed_join_names_who_answers_now_and_why_nobody_founds(network
         await asyncio.sleep(delay)
         await network.add(host, seeds=[other for other in hosts if other != host])
 
-    error, *_ = await asyncio.gather(*map(start, hosts, (0, 4, 4)), return_exceptions=True)
+    error, *_ = await asyncio.gather(*map(start, hosts, (0, 4, 4), strict=True), return_exceptions=True)
     assert isinstance(error, rapid.JoinError)
     assert f"({hosts[1]}, {hosts[2]})" in str(error)
     assert "bootstrap_expect=2" in str(error)

@@ -1,7 +1,6 @@
 """Tasks of the whole process that some work happens to start. The work's end must not disturb them."""
 
 import asyncio
-import sys
 from contextlib import suppress
 from contextvars import copy_context
 
@@ -44,8 +43,6 @@ class Bystander:
             with suppress(ExceptionGroup):
                 async with asyncio.TaskGroup() as group:
                     group.create_task(self._read())
-            if sys.version_info < (3, 11, 3):
-                self._task.uncancel()  # or timeout() takes the group's cancellation for a pending one
             with suppress(TimeoutError):
                 async with asyncio.timeout(PERIOD):
                     await asyncio.Future()

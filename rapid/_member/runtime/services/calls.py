@@ -9,7 +9,7 @@ from rapid.overlay.member import Endpoint
 
 __all__ = ["Calls", "Payload"]
 
-Payload = bytes | memoryview
+type Payload = bytes | memoryview
 
 
 class Calls(Protocol):

@@ -18,8 +18,8 @@ from rapid.errors import WITHOUT_SSL, TLSError
 
 PEM_LIMIT = 16 << 20
 """The most bytes in a file. A bundle of all public authorities has about 250 kB."""
-Fingerprint = tuple[int, ...] | None
-Name = str | IPv4Address | IPv6Address
+type Fingerprint = tuple[int, ...] | None
+type Name = str | IPv4Address | IPv6Address
 """A subject alternative name. An address that is written as a DNS name does not count as one."""
 
 

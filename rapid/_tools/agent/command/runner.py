@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 HANDOFF_MARGIN = 2.0
 """Seconds that a hand-off lasts beyond the grace period, so that the guard's SIGKILL ends it."""
 
-Shard = str | int
+type Shard = str | int
 
 
 class CommandRunner:

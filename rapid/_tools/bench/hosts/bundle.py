@@ -28,7 +28,7 @@ PLACEHOLDER = "@SOFTWARE@"
 _JAVA_MODULES = "java.se,jdk.unsupported,jdk.management,jdk.jfr"
 _SYSTEM_JAR = re.compile(r"/usr/share/java/[\w.-]+\.jar")
 
-Files = dict[str, Path | str]
+type Files = dict[str, Path | str]
 """Files or the texts of launchers, by their names in the archive."""
 
 

@@ -55,7 +55,7 @@ _HINTS = {
 }
 _NOT_FOUND = 127
 
-Event = dict[str, Any]
+type Event = dict[str, Any]
 
 
 class Reply(NamedTuple):

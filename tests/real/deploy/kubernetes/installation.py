@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from math import inf
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -124,11 +123,8 @@ class Installation:
         return found
 
 
-Installed = TypeVar("Installed", bound=Installation)
-
-
 @contextmanager
-def install(kind: type[Installed], directory: Path) -> Iterator[Installed]:
+def install[Installed: Installation](kind: type[Installed], directory: Path) -> Iterator[Installed]:
     """Start a control plane and a node, and apply a manifest."""
     if missing := [program for program in PROGRAMS if shutil.which(program) is None]:
         pytest.fail(
