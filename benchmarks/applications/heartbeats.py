@@ -8,7 +8,7 @@ pass on. There is no agreement: each server has its own view, and as a rule they
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, override
 
 from examples.datastore.server import Server
 
@@ -96,9 +96,11 @@ class _Member(asyncio.DatagramProtocol):
         self._leading: asyncio.Task[None] | None = None
         self._transport: asyncio.DatagramTransport
 
+    @override
     def connection_made(self, transport: asyncio.DatagramTransport) -> None:  # type: ignore[override] # as asyncio
         self._transport = transport
 
+    @override
     def datagram_received(self, data: bytes, addr: object) -> None:
         self._send(self._detector.receive(json.loads(data), self._loop.time()))
         self._choose()

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, override
 
 from rapid._base.system.processes import is_broken_pipe
 from rapid._tools.agent.fleet import AgentProcess
@@ -37,6 +37,7 @@ class Display(AbstractContextManager["Display"]):
     def show(self, agents: Sequence[AgentProcess]) -> None:
         pass
 
+    @override
     def __exit__(self, *_: object) -> None:
         pass
 
@@ -53,9 +54,11 @@ class Lines(Display):
         self._first: set[int] = set()
         self._complete: set[int] = set()
 
+    @override
     def phase(self, text: str) -> None:
         self._print(text)
 
+    @override
     def show(self, agents: Sequence[AgentProcess]) -> None:
         alive = [agent for agent in agents if not agent.is_killed and agent.view is not None]
         newest = max((agent.views[-1]["version"] for agent in alive), default=0)
@@ -74,6 +77,7 @@ class Lines(Display):
             raise problem
         self._out.write(f"{time.monotonic() - self._begun:8.3f}  {printable(text)}")
 
+    @override
     def __exit__(self, *_: object) -> None:
         self._out.close(FLUSH)
 
@@ -91,16 +95,20 @@ class Table(Display):
         self._begun = time.monotonic()
         self._live = Live(get_renderable=self.rendered, refresh_per_second=12)
 
+    @override
     def __enter__(self) -> Table:
         self._live.start()
         return self
 
+    @override
     def __exit__(self, *_: object) -> None:
         self._live.stop()
 
+    @override
     def phase(self, text: str) -> None:
         self._phases.append(f"{time.monotonic() - self._begun:8.3f}  {printable(text)}")
 
+    @override
     def show(self, agents: Sequence[AgentProcess]) -> None:
         self._agents = agents
 

@@ -1,5 +1,7 @@
 """Errors in policies, in their data, and in solving."""
 
+from typing import override
+
 from rapid.errors import RapidError
 
 
@@ -18,6 +20,7 @@ class PolicyError(RapidError, ValueError):
         self.constraint = constraint
         """The name of the constraint; empty if the error is outside of one."""
 
+    @override
     def __reduce__(self) -> tuple[type[PolicyError], tuple[str, int, int, str]]:
         # keeps the attributes when the error is pickled
         return type(self), (self.problem, self.line, self.column, self.constraint)
@@ -46,6 +49,7 @@ class Infeasible(RapidError):
         """Whether dropping any one of them allows a plan. It is False if time ran out before that was known.
         """
 
+    @override
     def __reduce__(self) -> tuple[type[Infeasible], tuple[tuple[str, ...], bool, str]]:
         return type(self), (self.constraints, self.is_minimal, self._cause)
 

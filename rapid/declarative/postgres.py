@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from decimal import Decimal
-from typing import Any
+from typing import Any, override
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
@@ -70,15 +70,18 @@ class Postgres(Database):
     def __init__(self, connection: psycopg.Connection[Any]) -> None:
         self._connection = connection
 
+    @override
     def execute(self, text: str, parameters: Sequence[object] = ()) -> list[tuple[Any, ...]]:
         with psycopg.RawCursor(self._connection, row_factory=tuple_row) as cursor:
             cursor.execute(_number_parameters(text), _untype(parameters))
             return [tuple(map(_convert, row)) for row in cursor] if cursor.description else []
 
+    @override
     def executemany(self, text: str, rows: Iterable[Sequence[object]]) -> None:
         with psycopg.RawCursor(self._connection) as cursor:
             cursor.executemany(_number_parameters(text), map(_untype, rows))
 
+    @override
     def list_tables(self) -> list[str]:
         return [name for name, _ in self.execute(VISIBLE)]
 
@@ -86,6 +89,7 @@ class Postgres(Database):
         text = f"{VISIBLE} AND lower(c.relname) = lower(?) ORDER BY c.relname = ? DESC"
         return next(((found, oid) for found, oid in self.execute(text, (name, name))), None)
 
+    @override
     def describe(self, name: str) -> Table | None:
         if (found := self._find(name)) is None:
             return None
@@ -98,14 +102,17 @@ class Postgres(Database):
             [ForeignKey(*row) for row in self.execute(FOREIGN_KEYS, found[1:])],
         )
 
+    @override
     def trace_view(self, name: str) -> set[tuple[str, str]]:
         found = self._find(name)
         return set() if found is None else set(self.execute(VIEW_READS, found[1:]))
 
+    @override
     def _select(self, table: Table, column: str) -> str:
         return f"CAST({quoted(column)} AS text)" if table.columns[column] == "TEXT" else quoted(column)
 
     @property
+    @override
     def in_transaction(self) -> bool:
         return self._connection.info.transaction_status in (
             TransactionStatus.INTRANS,
@@ -113,6 +120,7 @@ class Postgres(Database):
         )
 
     @contextmanager
+    @override
     def reading(self) -> Iterator[None]:
         if self.in_transaction:
             yield
@@ -122,6 +130,7 @@ class Postgres(Database):
             yield
 
     @contextmanager
+    @override
     def writing(self, tables: Sequence[str] = (), seconds: float = 0) -> Iterator[None]:
         if self.in_transaction:
             raise StateError(OPEN_TRANSACTION)

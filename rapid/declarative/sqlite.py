@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from rapid._base.system.files import format_sqlite_uri
 from rapid.declarative.database import OPEN_TRANSACTION, Database, ForeignKey, Table, quoted
@@ -22,22 +22,27 @@ class SQLite(Database):
         self._connection = connection
 
     @property
+    @override
     def in_transaction(self) -> bool:
         return self._connection.in_transaction
 
+    @override
     def execute(self, text: str, parameters: Sequence[object] = ()) -> list[tuple[Any, ...]]:
         with closing(self._connection.cursor()) as cursor:
             cursor.row_factory = None
             return cursor.execute(text, parameters).fetchall()
 
+    @override
     def executemany(self, text: str, rows: Iterable[Sequence[object]]) -> None:
         self._connection.executemany(text, rows)
 
+    @override
     def list_tables(self) -> list[str]:
         return [
             name for (name,) in self.execute("SELECT name FROM sqlite_master WHERE type IN ('table', 'view')")
         ]
 
+    @override
     def describe(self, name: str) -> Table | None:
         # unlike table_info, this includes generated columns
         found = self.execute('SELECT name, type, "notnull", pk FROM pragma_table_xinfo(?)', (name,))
@@ -53,6 +58,7 @@ class SQLite(Database):
             [ForeignKey(*row) for row in self.execute(text, (name,))],
         )
 
+    @override
     def trace_view(self, name: str) -> set[tuple[str, str]]:
         read: set[tuple[str, str]] = set()
 
@@ -72,6 +78,7 @@ class SQLite(Database):
         return read
 
     @contextmanager
+    @override
     def reading(self) -> Iterator[None]:
         is_own = not self._connection.in_transaction
         try:
@@ -83,6 +90,7 @@ class SQLite(Database):
                 self.execute("ROLLBACK")
 
     @contextmanager
+    @override
     def writing(self, tables: Sequence[str] = (), seconds: float = 0) -> Iterator[None]:
         if self._connection.in_transaction:
             raise StateError(OPEN_TRANSACTION)

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import IO, Any
+from typing import IO, Any, override
 
 MEMORY = 640 << 20
 """Bytes of address space that the solver may use, on Linux."""
@@ -95,7 +95,8 @@ def _solve(request: Mapping[str, Any], report: Callable[[Any], None]) -> None:
     model = build_model(request)
 
     class Reporter(sat.SolutionCallback):
-        def OnSolutionCallback(self) -> None:  # noqa: N802 - OR-tools names it
+        @override
+        def OnSolutionCallback(self) -> None:
             report(("solution", list(self.Response().solution)))  # type: ignore[no-untyped-call]  # OR-tools lacks the type
 
     parameters = sat.SatParameters()

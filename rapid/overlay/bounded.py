@@ -1,5 +1,7 @@
 """A dictionary of bounded size, for anything that peers can make grow."""
 
+from typing import override
+
 
 class BoundedDict[Key, Value](dict[Key, Value]):
     """Keeps the ``limit`` entries that were assigned last, the oldest first. Only assignment is bounded."""
@@ -8,6 +10,7 @@ class BoundedDict[Key, Value](dict[Key, Value]):
         super().__init__()
         self._limit = limit
 
+    @override
     def __setitem__(self, key: Key, value: Value) -> None:
         self.pop(key, None)
         super().__setitem__(key, value)

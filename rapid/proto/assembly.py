@@ -6,7 +6,7 @@ between. Each step yields the messages that it completes, usually none.
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterator, Sequence
-from typing import Any
+from typing import Any, override
 
 from rapid.errors import WireError
 from rapid.overlay import memory_size
@@ -123,6 +123,7 @@ class _WithMembers(Assembly):
         self._predecessors: tuple[ClusterId, ...] = ()
         self._seats: tuple[Member, ...] = ()
 
+    @override
     def _begin(self, raw: Any) -> None:
         part: pb.Snapshot = self._part(raw)
         self._check_header(raw.cluster_id, raw.version, part.k)
@@ -136,10 +137,12 @@ class _WithMembers(Assembly):
     @abstractmethod
     def _message(self, configuration: Configuration) -> Message: ...
 
+    @override
     def _measure(self, raw: pb.Message) -> int:
         """Return a piece's decoding cost without metadata, which :meth:`_add` checks as it reads."""
         return work.without_metadata(self._part(getattr(raw, self.field)))
 
+    @override
     def _add(self, raw: Any) -> Steps:
         k, part = self.header.k or 0, self._part(raw)
         members = values.read_members(part.members, work.LIMIT - work.without_metadata(part))
@@ -154,6 +157,7 @@ class _WithMembers(Assembly):
             raise WireError(COUNT)
         yield []
 
+    @override
     def finish(self) -> Steps:
         assert self._name is not None, "finish() comes after the first piece"
         cluster_id, version = self._name
@@ -173,10 +177,12 @@ class _Snapshot(_WithMembers):
     kind = Snapshot
     field = "snapshot"
 
+    @override
     def _part(self, raw: Any) -> pb.Snapshot:
         part: pb.Snapshot = raw
         return part
 
+    @override
     def _message(self, configuration: Configuration) -> Message:
         return Snapshot(self.header.sender, configuration, self._predecessors)
 
@@ -185,10 +191,12 @@ class _NewClusterForced(_WithMembers):
     kind = NewClusterForced
     field = "new_cluster_forced"
 
+    @override
     def _part(self, raw: Any) -> pb.Snapshot:
         part: pb.Snapshot = raw.configuration
         return part
 
+    @override
     def _message(self, configuration: Configuration) -> Message:
         header = self.header
         assert header.cluster_id is not None, "a header without a cluster id is malformed"
@@ -249,15 +257,18 @@ class _Decided(_WithCuts):
     kind = Decided
     field = "decided"
 
+    @override
     def _begin(self, raw: pb.Decided) -> None:
         self._check_header(raw.cluster_id, raw.version)
         self._digest = read_identifier(CutDigest, raw.digest)
 
+    @override
     def _add(self, raw: pb.Decided) -> Steps:
         if self._cuts:
             raise WireError(CHUNK)
         yield from self._read_cuts((raw.cut,) if raw.HasField("cut") else ())
 
+    @override
     def finish(self) -> Steps:
         cut = next(iter(self._finished_cuts()), None)
         cluster_id = self.header.cluster_id
@@ -269,14 +280,17 @@ class _Cuts(_WithCuts):
     kind = Cuts
     field = "cuts"
 
+    @override
     def _begin(self, raw: pb.Cuts) -> None:
         self._check_header(raw.cluster_id, raw.version)
 
+    @override
     def _add(self, raw: pb.Cuts) -> Steps:
         yield from self._read_cuts(raw.cuts)
         if len(self._cuts) > CUTS_LIMIT:
             raise WireError(COUNT)
 
+    @override
     def finish(self) -> Steps:
         cluster_id = self.header.cluster_id
         assert cluster_id is not None, "a header without a cluster id is malformed"
@@ -297,9 +311,11 @@ class _GossipBatch(_WithCuts):
         self._proposals = 0
         self._write_reader = values.ValueReader()
 
+    @override
     def _begin(self, raw: pb.GossipBatch) -> None:
         self._check_header(raw.cluster_id, raw.version)
 
+    @override
     def _add(self, raw: pb.GossipBatch) -> Steps:
         self._check_header(raw.cluster_id, raw.version)
         yield from self._read_cuts(raw.proposals)
@@ -311,6 +327,7 @@ class _GossipBatch(_WithCuts):
         self._closed_memory = 0
         yield [read_gossip(raw, self.header.sender, cuts, tuple(self._write_reader.read(raw.writes)))]
 
+    @override
     def finish(self) -> Steps:
         self._finished_cuts()
         self._write_reader.close()

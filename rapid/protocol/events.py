@@ -1,7 +1,7 @@
 """A member's events other than views, shared by the protocol core and applications. All are frozen."""
 
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from rapid._base.values import public_value
 from rapid.overlay.member import ClusterId, Endpoint
@@ -177,6 +177,7 @@ class Outranked(NamedTuple):
     contact: Endpoint | None = None
     recent: bool = False
 
+    @override
     def __str__(self) -> str:
         if self.rival == FOREIGN_CLUSTER:
             return (
@@ -195,6 +196,7 @@ class VotersMissing(NamedTuple):
     voters: tuple[Endpoint, ...]
     needed: int
 
+    @override
     def __str__(self) -> str:
         return f"the quorum needs {self.needed} of these voters: {', '.join(map(str, self.voters))}"
 

@@ -1,5 +1,7 @@
 """The errors of the simulator."""
 
+from typing import override
+
 from rapid.errors import RapidError
 
 
@@ -12,6 +14,7 @@ class ScenarioError(RapidError, ValueError):
         """The name of the argument."""
         self._problem = problem
 
+    @override
     def __reduce__(self) -> tuple[type[ScenarioError], tuple[str, str]]:
         return type(self), (self.field, self._problem)
 
@@ -35,6 +38,7 @@ class InvariantViolation(RapidError, AssertionError):
         self.trace = trace
         """The last events, each a line of text."""
 
+    @override
     def __reduce__(self) -> tuple[type[InvariantViolation], tuple[str, str, int, float, list[str]]]:
         # keeps all fields when a worker process returns the error
         return type(self), (self.invariant, self.problem, self.seed, self.at, self.trace)

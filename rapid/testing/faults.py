@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
 from math import inf
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Self, override
 
 from rapid._base.arguments import require_number
 from rapid.durations import require_seconds
@@ -41,6 +41,7 @@ class Fault:
         if self.amount is not None:
             require_number("amount", self.amount)
 
+    @override
     def __repr__(self) -> str:
         fields = {"to": self.to, "at": self.at, "seconds": self.seconds, "amount": self.amount}
         given = ", ".join(f"{name}={value!r}" for name, value in fields.items() if value is not None)
@@ -79,5 +80,6 @@ class ActiveFault:
     def __exit__(self, *exception: object) -> None:
         self.end()
 
+    @override
     def __repr__(self) -> str:
         return f"<{self.kind} of {', '.join(self.hosts) or 'all'} from {self.began:.3f} to {self.ended:.3f}>"

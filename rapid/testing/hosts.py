@@ -6,7 +6,7 @@ Connections run on the library's thread. Tests call :class:`Switch` from their o
 import asyncio
 import itertools
 from ipaddress import IPv4Address
-from typing import Any
+from typing import Any, override
 
 from rapid._base.grpc_import import grpc
 from rapid._member.transport.grpc_options import Options
@@ -118,6 +118,7 @@ class Connection(Stream):
         self._requests = Pipe(host, self._peer or host)
         self._responses = Pipe(self._peer or host, host)
 
+    @override
     async def _connect(self) -> str | None:
         if self._peer is None:
             return "no route to host"
@@ -136,6 +137,7 @@ class Connection(Stream):
     async def close(self) -> None:
         self._requests.shut()
 
+    @override
     def _end(self, code: grpc.StatusCode, details: str) -> None:
         self._status = code, details
         self._responses.shut()

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, override
 
 from rapid.cluster import Cluster
 from rapid.errors import JoinError, StateError
@@ -45,6 +45,7 @@ class Program:
         """The address on which its member must listen."""
         return as_endpoint(self._address)
 
+    @override
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self._address})"
 
@@ -103,6 +104,7 @@ class MemberProgram(Program):
         self._app = app
 
     @property
+    @override
     def _is_running(self) -> bool:
         """Whether the member is open or starting. The member stays open after its ``app`` returns."""
         if self.cluster is None:
@@ -110,9 +112,11 @@ class MemberProgram(Program):
         return self.cluster.status.state.is_live
 
     @property
+    @override
     def _is_started(self) -> bool:
         return self.cluster is not None
 
+    @override
     def _spawn(self, *, supervised: bool = False) -> None:
         self.cluster = None
         super()._spawn(supervised=supervised)
@@ -129,6 +133,7 @@ class MemberProgram(Program):
             self._watch(_call(self._app, cluster))
         return cluster
 
+    @override
     async def _restart(self) -> Cluster:
         return await self.start(self._find_seeds)
 
@@ -148,6 +153,7 @@ class MemberProgram(Program):
         is_ours = other.options.get("cluster_name", "") == self.options.get("cluster_name", "")
         return is_ours and bool(other.options.get("votes", True)) and not other.options.get("client")
 
+    @override
     async def _stop(self) -> None:
         await super()._stop()
         if self.cluster is not None:

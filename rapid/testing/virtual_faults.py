@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from datetime import datetime
 from functools import partial
 from math import inf
-from typing import Any, overload
+from typing import Any, overload, override
 
 from rapid._base.arguments import require_bool, require_number
 from rapid.cluster import Cluster
@@ -38,6 +38,7 @@ class VirtualFaults(VirtualHosts):
 
     # processes
 
+    @override
     async def crash(self, *members: Located, silent: bool = False) -> ActiveFault:
         """Kill processes. Their tasks stop immediately, and no ``finally`` block runs until the run ends.
 
@@ -151,6 +152,7 @@ class VirtualFaults(VirtualHosts):
 
     # links
 
+    @override
     def partition(self, *sides: Located | Iterable[Located]) -> ActiveFault:
         """Partition the network; see :meth:`Network.partition`."""
         listed = [each_of(side) for side in sides]
@@ -177,6 +179,7 @@ class VirtualFaults(VirtualHosts):
         condition = Condition(lambda a, b: a in sources and b in targets and a is not b, {"is_cut": True})
         return self._impose("cut", named, condition, text)
 
+    @override
     def heal(self) -> None:
         """End the partition and all cuts. Latency, bandwidth, loss and connection faults remain."""
         self.note("heal")
@@ -312,15 +315,18 @@ class VirtualFaults(VirtualHosts):
             self._wires.changed()
         return fault
 
+    @override
     def _track(self, kind: str, hosts: Iterable[VirtualHost], undo: Callable[[], object]) -> ActiveFault:
         # A `with` block may exit during the final clean-up of the run, when nothing must be undone.
         fault = super()._track(kind, hosts, lambda: self._scheduler.has_ended or undo())
         self._faults.append(fault)
         return fault
 
+    @override
     def _read_clock(self) -> float:
         return self.now
 
+    @override
     def _end_partition(self) -> None:
         self.note("end: partition")
         super()._end_partition()

@@ -2,7 +2,7 @@
 
 import re
 from dataclasses import dataclass
-from typing import Self, cast
+from typing import Self, cast, override
 
 from rapid._base.values import public_value
 from rapid.errors import TokenError
@@ -68,6 +68,7 @@ class FencingToken:
             raise TokenError(f"invalid fencing token of {len(data)} bytes: expected 24")
         return cls(data[: ClusterId.SIZE].hex(), int.from_bytes(data[ClusterId.SIZE :], "big"))
 
+    @override
     def __str__(self) -> str:
         return f"{self.cluster_id}:{self.version}"
 
@@ -110,6 +111,7 @@ class LockToken(FencingToken):
     serial: int = 0
     """The sequence number of the acquisition within its version, starting at 1."""
 
+    @override
     def __post_init__(self) -> None:
         FencingToken.__post_init__(self)
         if not isinstance(self.serial, int) or not 0 < self.serial < 1 << 8 * _VERSION_BYTES:
@@ -117,11 +119,14 @@ class LockToken(FencingToken):
                 f"invalid fencing token of a lock: expected a serial of at least 1, got {self.serial!r}"
             )
 
+    @override
     def __str__(self) -> str:
         return f"{self.cluster_id}:{self.version}.{self.serial}"
 
+    @override
     def __bytes__(self) -> bytes:
         return FencingToken.__bytes__(self) + self.serial.to_bytes(_VERSION_BYTES, "big")
 
+    @override
     def _rank(self) -> tuple[int, int]:
         return self.version, self.serial

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from math import inf
-from typing import Any
+from typing import Any, override
 
 from rapid._base.concurrency import green
 from rapid._base.concurrency.originals import Lock, RLock, monotonic
@@ -23,18 +23,22 @@ class Event(threading.Event):
         self._flag = False
         self._waiters: dict[Callable[[], None], None] = {}
 
+    @override
     def is_set(self) -> bool:
         return self._flag
 
+    @override
     def set(self) -> None:
         self._flag = True
         for wake in self._waiters.copy():
             self._waiters.pop(wake, None)
             wake()
 
+    @override
     def clear(self) -> None:
         self._flag = False
 
+    @override
     def wait(self, timeout: float | None = None) -> bool:
         if self._flag or (timeout is not None and timeout <= 0):
             return self._flag

@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from rapid._base.concurrency.mailbox import Mailbox
 from rapid._base.concurrency.originals import RLock
@@ -70,6 +70,7 @@ class HeldLock(Lease):
         cancelled."""
 
     @property
+    @override
     def token(self) -> LockToken:
         """The fencing token of this grant, which is greater than all earlier ones for the name."""
         return self._token

@@ -8,7 +8,7 @@ from contextvars import copy_context
 from copy import copy
 from functools import partial
 from math import inf
-from typing import Any
+from typing import Any, override
 
 from rapid._base.arguments import require_callable
 from rapid._base.callables import read_signature, seems_async
@@ -37,11 +37,13 @@ class Stop(Event):
         super().__init__()
         self._lease = lease
 
+    @override
     def is_set(self) -> bool:
         if self._lease is not None and not self._lease.valid:
             self.set()
         return super().is_set()
 
+    @override
     def wait(self, timeout: float | None = None) -> bool:
         super().wait(timeout)
         return self.is_set()
@@ -82,6 +84,7 @@ class OnThread:
         self._stops = stops
         self._is_handler = name == "handle"
 
+    @override
     def __repr__(self) -> str:
         return repr(self._function)
 

@@ -4,6 +4,7 @@ import logging
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import override
 
 from rapid._base.log import log
 
@@ -19,6 +20,7 @@ class _Relay(logging.Filter):
         self._logger, self._thread = logger, threading.get_ident()
         self._relaying: set[int] = set()
 
+    @override
     def filter(self, record: logging.LogRecord) -> bool:
         if threading.get_ident() != self._thread or id(record) in self._relaying:
             return True

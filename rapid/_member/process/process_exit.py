@@ -6,7 +6,7 @@ import os
 import sys
 import warnings
 from concurrent.futures import Future
-from typing import Protocol
+from typing import Protocol, override
 
 from rapid._base.concurrency.waiting import wait_for_all
 from rapid._base.log import flush
@@ -23,6 +23,7 @@ class Retiring(Protocol):
     def exit_timeout(self) -> float: ...
     def retire(self) -> Future[None]: ...
     def stop(self) -> Future[None]: ...
+    @override
     def __str__(self) -> str: ...
 
 

@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, override
 
 from rapid._base.log import log
 from rapid._base.system.files import LockedFile, WatchedFile, describe_owner, find_machine, find_network
@@ -285,6 +285,7 @@ class Registration(_Files):
         entries = sorted(self._ours(), key=_Entry.is_stale)
         return list(dict.fromkeys(seed for entry in entries if (seed := entry.seed()) is not None))
 
+    @override
     def close(self) -> None:
         if self._heartbeat is not None:
             self._heartbeat.cancel()

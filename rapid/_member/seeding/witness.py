@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf
-from typing import NoReturn
+from typing import NoReturn, override
 
 from rapid._base.values import named_in
 from rapid._member.process.clock import clock
@@ -132,14 +132,17 @@ class WitnessedDiscovery(Discovery):
         self._me = me
         self._asking = asyncio.get_running_loop().create_task(self._keep_asking(on_list, has_joined))
 
+    @override
     async def addresses(self, me: Endpoint, reuse: Reuse | None = None) -> list[Endpoint]:
         await self._has_answered.wait()
         return self._listed
 
+    @override
     def seed_errors(self) -> dict[str, str]:
         problems = {WITNESS: self._problem, SEARCH: self._search_error}
         return super().seed_errors() | {what: why for what, why in problems.items() if why is not None}
 
+    @override
     def close(self) -> None:
         for task in filter(None, (self._asking, self._searching)):
             task.cancel()

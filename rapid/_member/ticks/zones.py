@@ -3,6 +3,7 @@
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from typing import override
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from rapid.errors import SettingsError
@@ -72,6 +73,7 @@ class _RegularZone(tzinfo):
     def __init__(self, zone: tzinfo) -> None:
         self._zone = zone
 
+    @override
     def utcoffset(self, moment: datetime | None) -> timedelta | None:
         if moment is None:
             return None
@@ -80,14 +82,17 @@ class _RegularZone(tzinfo):
         valid = [offset for offset in (before, after) if _find_offset(self._zone, wall - offset) == offset]
         return valid[0] if len(valid) == 1 else (before, after)[moment.fold]
 
+    @override
     def fromutc(self, moment: datetime) -> datetime:
         offset = _find_offset(self._zone, moment.replace(tzinfo=None))
         local = moment + offset
         return local.replace(fold=int(self.utcoffset(local) != offset))
 
+    @override
     def dst(self, moment: datetime | None) -> None:
         return None
 
+    @override
     def tzname(self, moment: datetime | None) -> None:
         return None
 

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from typing import Any
+from typing import Any, override
 
 import uvicorn
 from uvicorn.protocols.http.h11_impl import H11Protocol
@@ -52,6 +52,7 @@ class Connection(H11Protocol):
         self._paused = False
         self._unsent = 0
 
+    @override
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override] # as uvicorn
         super().connection_made(transport)
         others = [one for one in self.connections if isinstance(one, Connection) and not one._ended]
@@ -67,11 +68,13 @@ class Connection(H11Protocol):
         self._wait(REQUEST_WITHIN)
         self._progress_timer = self.loop.call_later(TAKEN_WITHIN, self._check_progress)
 
+    @override
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
         if self._is_answering():
             self._stop_waiting()
 
+    @override
     def on_response_complete(self) -> None:
         self._wait(IDLE + REQUEST_WITHIN)
         super().on_response_complete()
@@ -83,6 +86,7 @@ class Connection(H11Protocol):
         """Return whether a complete request has arrived and its response is not finished."""
         return self.cycle is not None and not self.cycle.response_complete and not self.cycle.more_body
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._ended = True
         self._stop_waiting()
@@ -90,10 +94,12 @@ class Connection(H11Protocol):
             self._progress_timer.cancel()
         super().connection_lost(exc)
 
+    @override
     def pause_writing(self) -> None:
         self._paused = True
         super().pause_writing()
 
+    @override
     def resume_writing(self) -> None:
         self._paused = False
         super().resume_writing()

@@ -10,7 +10,7 @@ from asyncio.subprocess import PIPE, Process
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from types import TracebackType
-from typing import IO, Self
+from typing import IO, Self, override
 
 from rapid._base.listing import list_some
 from rapid._base.system.processes import KILL, signal_group, suspend_group
@@ -126,6 +126,7 @@ class AgentProcess:
             raise ValueError(f"{self} printed a line that is not a report: {line!r}") from problem
         self.reports.append(report)
 
+    @override
     def __str__(self) -> str:
         return self.name or self.endpoint or f"process {self.process.pid}"
 

@@ -5,6 +5,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import override
 
 from rapid._base.log import LOGGER, METHODS, log
 from rapid._tools.agent.printable import printable
@@ -13,6 +14,7 @@ from rapid._tools.agent.printable import printable
 class _Lines(logging.Handler):
     """Prints one line for each event, and its traceback."""
 
+    @override
     def emit(self, record: logging.LogRecord) -> None:
         # imported at the first warning, because it would add a third to the start of each agent
         from structlog.dev import ConsoleRenderer, plain_traceback

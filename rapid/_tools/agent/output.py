@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from queue import SimpleQueue
-from typing import Self
+from typing import Self, override
 
 from rapid._base.concurrency.threads import Thread, start_thread
 from rapid._tools.agent.printable import printable
@@ -151,9 +151,11 @@ class LineStream(io.TextIOBase):
         # reentrant, because the garbage collector may write a warning during another write
         self._lock = threading.RLock()
 
+    @override
     def writable(self) -> bool:
         return True
 
+    @override
     def write(self, text: str) -> int:
         with self._lock:
             *lines, self._partial_line = (self._partial_line + text).split("\n")

@@ -7,7 +7,7 @@ import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Generator, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import Any
+from typing import Any, override
 
 import uvicorn
 from starlette.types import ASGIApp
@@ -34,6 +34,7 @@ EXHAUSTED = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 class _Server(uvicorn.Server):
     @contextmanager
+    @override
     def capture_signals(self) -> Generator[None]:
         """Install no signal handlers, unlike uvicorn: the program handles signals itself."""
         yield

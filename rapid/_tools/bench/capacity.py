@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from typing import override
 
 from rapid._tools.bench.addresses import PORTS
 from rapid._tools.bench.experiments import count_victims
@@ -40,6 +41,7 @@ class Needs:
     descriptors: int
     most_descriptors: int
 
+    @override
     def __str__(self) -> str:
         return (
             f"{self.processes:,} processes, about {self.memory / 1e9:.2f} GB of memory and"

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from typing import override
 
 from rapid._tools.agent.fleet import AgentProcess
 from rapid._tools.bench.deployment import Deployment
@@ -22,13 +23,16 @@ class GroupTrial(Trial):
         self._groups: dict[AgentProcess, range] = {}
 
     @property
+    @override
     def size(self) -> int:
         return sum(len(self._groups[agent]) for agent in self.members)
 
+    @override
     def choose_victims(self, count: int) -> list[AgentProcess]:
         assert count == self._victims, "the processes were divided for this number"
         return [agent for agent, group in self._groups.items() if group.start >= self.nodes - count]
 
+    @override
     def processes(self) -> list[Process]:
         found = []
         for each in self._participants:
@@ -44,6 +48,7 @@ class GroupTrial(Trial):
             ]
         return found
 
+    @override
     async def form(self, *, with_faulty: bool = False) -> None:
         assert not with_faulty, "a network fault needs a process for each member"
         self._addresses = await self._prepare_addresses()
@@ -57,9 +62,11 @@ class GroupTrial(Trial):
         await self._wait_for_size(1, [founder])
         await self._join(joiners)
 
+    @override
     async def agree(self, size: int) -> None:
         await self._wait_for_size(size, self.members)
 
+    @override
     async def _release(self, joiners: Sequence[AgentProcess]) -> None:
         """Let the joiner processes start, and wait until the longest join delay has passed.
 

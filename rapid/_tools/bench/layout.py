@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import pairwise
+from typing import override
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +42,7 @@ class Layout:
         """Append this layout to a name, unless members have separate processes and default timers."""
         return name if self.is_plain else f"{name} ({self})"
 
+    @override
     def __str__(self) -> str:
         pace = "not slowed" if self.slow == 1 else f"slowed {self.slow:g}x"
         return f"{pace}, {self.members_per_process} per process"

@@ -2,6 +2,7 @@
 
 import time
 from dataclasses import replace
+from typing import override
 
 from rapid._member.transport.capacity import MAX_CONNECTIONS
 from rapid._tools.agent.fleet import Overdue
@@ -36,9 +37,11 @@ class Prediction(Simulation):
         if voters < plan.nodes:
             self.world.add_members(plan.nodes - voters, votes=False)
 
+    @override
     def _choose_victims(self, count: int) -> list[Endpoint]:
         return [host.endpoint for host in self.world.hosts[-count:]]
 
+    @override
     def _agree(self, moment: str) -> None:
         world, began, patience = self.world, self.world.now, LIMIT_FACTOR * self._limit
         deadline = time.monotonic() + patience

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from typing import override
 
 from rapid._tools.bench.experiments import START
 from rapid._tools.bench.joining import OPTIONS, Joining
@@ -58,6 +59,7 @@ class Conditions:
         options = texts.pop("options").split(", ")
         return list(filter(None, (*texts.values(), *options)))
 
+    @override
     def __str__(self) -> str:
         return "; ".join(filter(None, self.describe().values()))
 

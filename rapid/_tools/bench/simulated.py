@@ -1,6 +1,7 @@
 """The same experiments in the simulator, for sizes that need more processes than a machine can run."""
 
 from abc import ABC, abstractmethod
+from typing import override
 
 from rapid._tools.bench.embedded.settings import slow_settings
 from rapid._tools.bench.experiments import SEQUENCES, count_victims
@@ -81,15 +82,18 @@ class IdealSimulation(Simulation):
         super().__init__(plan, World(plan.seed, slow_settings(1.0, 0.0, dict(plan.changes))))
         self.world.add_members(plan.nodes)
 
+    @override
     def run(self) -> None:
         super().run()
         for host in self.world.hosts:
             if len(host.processes) != 1:
                 raise RapidError(f"{host} has had {len(host.processes)} processes in the simulation, not one")
 
+    @override
     def _choose_victims(self, count: int) -> list[Endpoint]:
         return sample_running(self.world, count)
 
+    @override
     def _agree(self, moment: str) -> None:
         limits = {
             "released": BOOTSTRAP_TIMEOUT,

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import asdict, astuple, dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from rapid._tools.bench.joining import Joining
 from rapid._tools.bench.layout import Layout
@@ -93,6 +93,7 @@ class Plan:
         """The run's number of members per process, and the factor by which their timers are slowed."""
         return Layout.of(dict(self.options))
 
+    @override
     def __str__(self) -> str:
         name = " ".join(filter(None, (self.system, self.variant, f"({BEFORE})" * self.is_baseline)))
         name = ", ".join([self.layout.annotate(name), *Joining.of(dict(self.options)).list_notes()])

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import product
-from typing import Any
+from typing import Any, override
 
 from rapid._member.configuration.values import KINDS, field_name, read_setting, suggest
 from rapid._tools.bench.embedded.settings import slow_settings
@@ -26,6 +26,7 @@ class Variant:
 
     changes: Changes = field(default_factory=dict)
 
+    @override
     def __str__(self) -> str:
         return " ".join(f"{name}={value:.15g}" for name, value in self.changes.items())
 

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any
+from typing import Any, override
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
@@ -70,6 +70,7 @@ class Host:
         """The number of the last process that started here, or -1 when there was none."""
         return self.processes[-1].number if self.processes else -1
 
+    @override
     def __repr__(self) -> str:
         return str(self.endpoint)
 
@@ -158,5 +159,6 @@ class Process:
         """Whether it runs (or is paused), and is in a cluster or trying to join one."""
         return self.alive and not self.done
 
+    @override
     def __repr__(self) -> str:
         return f"{self.host.endpoint}#{self.ordinal}"

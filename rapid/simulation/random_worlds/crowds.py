@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from random import Random
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import Joiners, Message, Snapshot
@@ -23,6 +24,7 @@ class Crowds(RandomWorld):
     shrinks = 0.5
     shares = (0.0, 0.0, 0.2)
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         world = self.create_world(rng.choice((Settings.lan(), Settings.local())))
@@ -40,6 +42,7 @@ class Crowds(RandomWorld):
         self.failed: list[Endpoint] = []
         self.moment = rng.choice((Joiners, Snapshot))
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         if self.lists_all:

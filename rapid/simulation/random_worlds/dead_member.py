@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.simulation.links import Link, Uniform
@@ -17,6 +18,7 @@ class DeadMember(RandomWorld):
 
     stream = "deadmember"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         world = self.create_world()
@@ -24,6 +26,7 @@ class DeadMember(RandomWorld):
         self.members = [world.add(address) for address in draw_addresses(rng, size)]
         self._stalls = False
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

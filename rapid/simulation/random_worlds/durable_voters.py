@@ -1,6 +1,7 @@
 """Random worlds in which voters with state files stop, start and are cut off in any order."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.outputs import Event, Installed
@@ -19,6 +20,7 @@ class DurableVoters(RandomWorld):
     stream = "durable voters"
     shares = (1.0,)
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.lan(), Settings.local()))
@@ -35,6 +37,7 @@ class DurableVoters(RandomWorld):
         self.cluster_id: ClusterId | None = None
         world.subscribe(self._on_event)
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

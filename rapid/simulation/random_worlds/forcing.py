@@ -1,6 +1,7 @@
 """Random worlds in which an operator forces a new cluster, mostly while there are other faults."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import ForceNewClusterRejected
@@ -22,6 +23,7 @@ class Forcing(RandomWorld):
 
     stream = "forcing"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.lan(), Settings.local()))
@@ -35,6 +37,7 @@ class Forcing(RandomWorld):
         self.forced: dict[Process, None] = {}
         """The processes at which a new cluster was forced."""
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

@@ -1,6 +1,7 @@
 """Random worlds in which a process that is not a member sends forged replies to requests nobody made."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
@@ -25,6 +26,7 @@ class Intruder(RandomWorld):
 
     stream = "intruder"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.local()))
@@ -33,6 +35,7 @@ class Intruder(RandomWorld):
         self.joiners = world.add_members(rng.randint(1, 3))
         Stability(world)
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         world.start([host.endpoint for host in world.hosts if host.endpoint not in self.joiners])

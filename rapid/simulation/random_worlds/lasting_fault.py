@@ -1,6 +1,7 @@
 """Random worlds in which a fault lasts, and may change the view only as often as the manual promises."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.simulation.links import BLACK_HOLE, Flap, Link, Uniform
@@ -34,6 +35,7 @@ class LastingFault(RandomWorld):
     fault: str | None = None
     """The name of the fault; by default it is drawn."""
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         self.create_world()
@@ -46,6 +48,7 @@ class LastingFault(RandomWorld):
         self.others = [member for member in members if member not in self.faulty]
         self.changes = 0
 
+    @override
     def course(self) -> None:
         world = self.world
         self.form()

@@ -1,6 +1,7 @@
 """Random worlds in which all members that evicted processes know have crashed."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.protocol.outputs import Evicted
 from rapid.settings import Settings
@@ -17,6 +18,7 @@ class LeftBehind(RandomWorld):
 
     stream = "leftbehind"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         world = self.create_world(rng.choice((Settings.lan(), Settings.local())))
@@ -26,6 +28,7 @@ class LeftBehind(RandomWorld):
         self.members = world.add_members(size, seeds=seeds, merge=self.merging)
         self.fault = rng.choice(list(LEFT_BEHIND))
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import Event, OtherClusterFound
@@ -22,6 +23,7 @@ class Merging(RandomWorld):
 
     stream = "merging"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         k = rng.randint(4, 10)
@@ -59,6 +61,7 @@ class Merging(RandomWorld):
         self.found = False
         world.subscribe(self._on_event)
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         world.partition(self.clusters)
@@ -150,6 +153,7 @@ class SeedLost(RandomWorld):
     stream = "seed lost"
     shares = (1.0,)
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         world = self.create_world(Settings.lan())
@@ -158,6 +162,7 @@ class SeedLost(RandomWorld):
         seeds = rng.choice(([self.lost], [self.lost, Endpoint("w0", 7400)]))
         self.workers = [world.add(f"w{number}:7400", seeds=seeds) for number in range(rng.randint(2, 4))]
 
+    @override
     def course(self) -> None:
         rng, world, newer = self.rng, self.world, [self.link, self.lost, *self.workers]
         world.start([self.link, *self.older])

@@ -1,6 +1,7 @@
 """Random worlds in which an operator forces a new cluster in a minority while the majority is healthy."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.outputs import Event, Evicted
@@ -20,6 +21,7 @@ class Mistaken(RandomWorld):
 
     stream = "mistaken"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.lan(), Settings.local()))
@@ -34,6 +36,7 @@ class Mistaken(RandomWorld):
         self.own: ClusterId | None = None
         world.subscribe(self._on_event)
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from random import Random
+from typing import override
 
 from rapid.detection.failure_detector import FailureDetector, WindowedDetector
 from rapid.overlay.member import Endpoint
@@ -53,6 +54,7 @@ class OneFaulty(RandomWorld):
 
     stream = "onefaulty"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         settings = draw_settings(rng)
@@ -84,6 +86,7 @@ class OneFaulty(RandomWorld):
         self.single_link = False
         self.stability = Stability(world)
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()
@@ -197,6 +200,7 @@ class OldFaults(OneFaulty):
 
     stream = "oldfaults"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         # an hour takes a fifth of the probes that it takes with the settings for a LAN
@@ -208,6 +212,7 @@ class OldFaults(OneFaulty):
         ]
         self.stability = Stability(world)
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

@@ -1,6 +1,7 @@
 """Random worlds in which the voters have little CPU to spare, and must recover from a stall."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import Event, Evicted
@@ -24,6 +25,7 @@ class Overloaded(RandomWorld):
 
     stream = "overloaded"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         world = self.create_world()
@@ -35,6 +37,7 @@ class Overloaded(RandomWorld):
         world.subscribe(self._on_event)
         self._evicted: set[Endpoint] = set()
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import DRIFT
@@ -21,6 +21,7 @@ class Owning(RandomFaults):
 
     stream = "owning"
 
+    @override
     def populate(self) -> list[Endpoint]:
         rng, world = self.rng, self.world
         self.merging = False
@@ -34,6 +35,7 @@ class Owning(RandomFaults):
         for member in members:
             self.world.drift(member, self.rng.choice((1 - DRIFT, 1.0, 1 + DRIFT)))
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

@@ -2,6 +2,7 @@
 
 from functools import partial
 from math import inf
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.simulation.random_worlds.base import RandomWorld
@@ -20,6 +21,7 @@ class PlannedStops(RandomWorld):
     stream = "plannedstops"
     shares = 0.0, 0.0, 0.5, 1.0
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         world = self.create_world()
@@ -33,6 +35,7 @@ class PlannedStops(RandomWorld):
         self._failed: set[Endpoint] = set()
         self._stopped: set[Endpoint] = set()
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

@@ -1,6 +1,7 @@
 """Random worlds in which members that store their state lose their power, and start again."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
@@ -26,6 +27,7 @@ class PowerLoss(RandomWorld):
 
     stream = "power loss"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         world = self.create_world(rng.choice((Settings.lan(), Settings.local())))
@@ -42,6 +44,7 @@ class PowerLoss(RandomWorld):
                 fleet, seeds=seeds, merge=self.merging, votes=False, durable=rng.random() < 0.5
             )
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

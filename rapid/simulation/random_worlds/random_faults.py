@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import GossipBatch, Message
@@ -67,6 +67,7 @@ class RandomFaults(RandomWorld):
     stream = "swarm"
     shrinks = 0.5
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         # with L above a third of K, losing a few observers keeps the reports of a crash below L
@@ -120,6 +121,7 @@ class RandomFaults(RandomWorld):
 
     # -- running the world
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         world.start(over=rng.choice((0.0, 0.5, 5.0)))
@@ -307,10 +309,12 @@ class Reduced(RandomFaults):
 
     stream = "reduced"
 
+    @override
     def prepare(self) -> None:
         super().prepare()
         self.share = self.rng.choice((0.0, 0.5))
 
+    @override
     def returns(self) -> bool:
         if self.rng.random() < self.share:
             return True

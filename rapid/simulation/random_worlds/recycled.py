@@ -1,5 +1,7 @@
 """Random worlds of two services, where addresses of the first are reassigned to the second."""
 
+from typing import override
+
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.base import RandomWorld
 
@@ -13,6 +15,7 @@ class Recycled(RandomWorld):
 
     stream = "recycled"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.local()))
@@ -36,6 +39,7 @@ class Recycled(RandomWorld):
         ]
         self.dead = rng.random() < 0.4
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         world.start(self.first)

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 from random import Random
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
@@ -20,6 +21,7 @@ class Reseeding(RandomWorld):
     stream = "reseeding"
     shares = (1.0,)
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         settings = rng.choice((Settings.lan(), Settings.lan(), Settings.local()))
@@ -38,6 +40,7 @@ class Reseeding(RandomWorld):
     def seeds_of(self, address: Endpoint) -> list[Endpoint]:
         return self.seeds if self.first_has_seeds or address != self.seeds[0] else []
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

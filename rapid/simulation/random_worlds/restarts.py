@@ -1,6 +1,7 @@
 """Random worlds in which processes restart, and know nothing but the seeds that they always had."""
 
 from collections.abc import Callable
+from typing import override
 
 from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
@@ -16,6 +17,7 @@ class Restarts(RandomWorld):
 
     stream = "restarts"
 
+    @override
     def prepare(self) -> None:
         rng = self.rng
         world = self.create_world(rng.choice((Settings.lan(), Settings.local())))
@@ -29,6 +31,7 @@ class Restarts(RandomWorld):
         )
         self.isolated: list[Endpoint] = []
 
+    @override
     def course(self) -> None:
         rng, world = self.rng, self.world
         self.form()

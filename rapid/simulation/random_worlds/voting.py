@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member, NodeId
@@ -29,6 +29,7 @@ class Voting(RandomFaults):
 
     stream = "voting"
 
+    @override
     def populate(self) -> list[Endpoint]:
         rng, world = self.rng, self.world
         self.goals: dict[Process, UpdateGoal] = {}
@@ -42,18 +43,22 @@ class Voting(RandomFaults):
         members = world.add_members(voters, seeds=seeds, merge=self.merging)
         return members + world.add_members(fleet, seeds=seeds, votes=False, merge=self.merging)
 
+    @override
     def course(self) -> None:
         super().course()
         self.settle_by(lambda: unsettled(self.world) or self.unfulfilled())
 
+    @override
     def draw_faults(self) -> dict[str, Callable[[Any], None]]:
         rng = self.rng
         own = rng.sample(list(VOTING), rng.randint(1, len(VOTING)))
         return super().draw_faults() | {name: VOTING[name] for name in own}
 
+    @override
     def returns(self) -> bool:
         return self.rng.random() < self.share
 
+    @override
     def spare(self) -> list[Endpoint]:
         """Return running members in random order that can all fail while every view can still change.
 
@@ -73,10 +78,12 @@ class Voting(RandomFaults):
                 spare.append(one[0])
         return spare
 
+    @override
     def strike_down(self, sender: Endpoint) -> None:
         if sender in self.spare():
             self.world.crash(sender, silent=self.rng.random() < 0.5)
 
+    @override
     def join(self) -> None:
         rng, world = self.rng, self.world
         fresh = world.add_members(rng.randint(1, 8), votes=rng.random() < 0.3, merge=self.merging)
@@ -116,6 +123,7 @@ class Voting(RandomFaults):
             for _ in range(rng.choice((1, 1, 1, 2, 3))):
                 self.world.after(rng.choice((0.0, 0.0, rng.random())), partial(self.update, member, votes))
 
+    @override
     def _watch(self, sender: Endpoint, message: Message) -> None:
         super()._watch(sender, message)
         if isinstance(message, UpdateRequest):

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, override
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import Message, Probe, ProbeAck
@@ -87,11 +87,13 @@ class _MeteredNode(Node):
         super().__init__(*parts, **options)
         self._meter = meter
 
+    @override
     def receive(self, message: Message, now: float, reply_to: Hashable | None = None) -> None:
         if self._meter.running:
             self._meter.received(self.member.endpoint, message)
         super().receive(message, now, reply_to)
 
+    @override
     def drain(self) -> list[Output]:
         outputs = super().drain()
         if self._meter.running:

@@ -1,6 +1,7 @@
 """Random configurations for studies that need an overlay but no network."""
 
 from random import Random
+from typing import override
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
@@ -9,6 +10,7 @@ from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 class Sampled(Configuration):
     """A configuration that caches the observers of each member, because many detectors look them up."""
 
+    @override
     def observers(self, endpoint: Endpoint) -> tuple[Endpoint, ...]:
         known: dict[Endpoint, tuple[Endpoint, ...]] = self.__dict__.setdefault("_observers", {})
         found = known.get(endpoint)

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from math import inf, sqrt
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, override
 
 from rapid._base.concurrency.futures import resolve
 from rapid._base.grpc_import import grpc
@@ -224,6 +224,7 @@ class Connection(Stream):
         self._outage: object | None = None
         """A token for the current period without answers to pings; None while the connection works."""
 
+    @override
     async def _connect(self) -> str | None:
         if not self._exists:
             return "no route to host"
@@ -319,6 +320,7 @@ class Connection(Stream):
             self._requests.window = server.options.get("grpc.http2.lookahead_bytes", WINDOW)
             server.loop.call_soon(self._accept, server)
 
+    @override
     def _end(self, code: grpc.StatusCode, details: str) -> None:
         if not self._responses.is_shut and self._status is BROKEN:
             self._status = code, details

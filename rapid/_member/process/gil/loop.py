@@ -2,7 +2,7 @@
 
 import socket
 from collections.abc import Callable
-from typing import Any
+from typing import Any, override
 
 from rapid._base.concurrency.loop import CallOnThread, Loop
 from rapid._base.concurrency.mailbox import find_running_loop
@@ -21,16 +21,19 @@ class GilLoop(Loop):
         else:
             log.warning("a busy interpreter may delay the member longer", reason="asyncio has no _ssock")
 
+    @override
     def add_reader(self, fd: Any, callback: Callable[..., object], *args: Any) -> None:  # type: ignore[override]  # its arguments are not checked
         if isinstance(fd, socket.socket):  # gRPC reads one byte there for each completed operation
             self.gil.signals.add(fd)
         super().add_reader(fd, callback, *args)
 
+    @override
     def call_soon_threadsafe(self, callback: Callable[..., object], *args: Any, context: Any = None) -> Any:  # type: ignore[override]  # the same
         if find_running_loop() is self:  # waking itself would cost three system calls
             return self.call_soon(callback, *args, context=context)
         return super().call_soon_threadsafe(callback, *args, context=context)
 
+    @override
     def run_forever(self) -> None:
         self.gil.start()
         try:

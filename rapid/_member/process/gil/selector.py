@@ -7,6 +7,7 @@ from contextvars import Context
 from functools import cache
 from math import inf
 from types import ModuleType
+from typing import override
 from weakref import WeakSet
 
 from rapid._base.concurrency.originals import monotonic, selectors, sleep
@@ -83,6 +84,7 @@ class GilSelector(selectors.DefaultSelector):
             self._calls, self.patience.apply_slack = calls, calls.set_timer_slack
             self.meter.wakeups_of_work = STRAY_WAKEUPS  # the start is over
 
+    @override
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         limit = inf if timeout is None else max(timeout, 0.0)
         if (began := monotonic()) > self._due:  # it has not slept for a while

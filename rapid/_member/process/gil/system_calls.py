@@ -10,7 +10,7 @@ import socket
 import sys
 from collections.abc import Mapping
 from selectors import EVENT_READ, EVENT_WRITE, SelectorKey
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, override
 
 if TYPE_CHECKING and sys.platform == "win32":  # where this module is not imported
     select: Any
@@ -58,6 +58,7 @@ def _to_events(flags: int) -> int:
 class _GilKeepingSocket(socket.socket):
     __slots__ = ()
 
+    @override
     def recv(self, size: int, flags: int = 0, /) -> bytes:
         if self.gettimeout() != 0:
             return super().recv(size, flags)

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, override
 
 from rapid._base.values import named_in
 from rapid._member.process.clock import clock
@@ -139,6 +139,7 @@ class Lease:
         if self._client is not None and self._holders:
             self._client.give_up(self._holders.pop())
 
+    @override
     def __repr__(self) -> str:
         return f"Lease({self.remaining:.1f} s remaining)"
 

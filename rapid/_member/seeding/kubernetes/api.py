@@ -11,7 +11,7 @@ from http import HTTPStatus
 from itertools import islice
 from math import inf
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 
 import httpx2
 from lightkube import ApiError, Client, ConfigError, KubeConfig
@@ -98,12 +98,15 @@ class PodLister(Platform):
         if searches:  # otherwise the releases may be meant as separate services
             require_all_releases(selector)
 
+    @override
     async def __call__(self) -> list[Endpoint]:
         return await on_daemon_thread(lambda: self._list_replicas(self._reader.read(self._selector, TIMEOUT)))
 
+    @override
     async def describe(self, me: Endpoint, seconds: float) -> tuple[list[Endpoint], Details]:
         return await on_daemon_thread(lambda: self._describe(me, max(seconds, TIMEOUT)))
 
+    @override
     async def find_siblings(self, me: Endpoint, seconds: float) -> list[Sibling]:
         return await on_daemon_thread(lambda: self._find_siblings(me, max(seconds, TIMEOUT)))
 

@@ -5,6 +5,7 @@ from collections import Counter, deque
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from pathlib import Path
+from typing import override
 
 import httpx2
 
@@ -24,6 +25,7 @@ class Connection(httpx2.BaseTransport):
         contexts = [bundle, *(ssl.create_default_context(cadata=one) for one in _list_namesakes(bundle))]
         self._transports = deque(httpx2.HTTPTransport(verify=_match_kubectl(one)) for one in contexts)
 
+    @override
     def handle_request(self, request: httpx2.Request) -> httpx2.Response:
         request.extensions["timeout"] = httpx2.Timeout(self.timeout, connect=self.timeout / 2).as_dict()
         response = self._send(request)
@@ -31,6 +33,7 @@ class Connection(httpx2.BaseTransport):
         self.date = parsedate_to_datetime(text) if text else datetime.now(UTC)
         return response
 
+    @override
     def close(self) -> None:
         for transport in self._transports:
             transport.close()

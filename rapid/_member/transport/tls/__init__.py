@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from math import inf
-from typing import Any, Literal, overload
+from typing import Any, Literal, overload, override
 
 from rapid._base.log import log
 from rapid._base.values import named_in
@@ -242,6 +242,7 @@ class Material:
         self.ca, self.certificate, self.key = ca, certificate, key
         self.names, self.validity, self.stale_at = names, validity, stale_at
 
+    @override
     def __getstate__(self) -> list[Any]:
         return [self.ca, self.certificate, self.key, self.names, self.validity]
 
@@ -259,9 +260,11 @@ class SecretTLS(TLS):
     fingerprint: Fingerprint
     """The fingerprint that the file had before ``material`` was derived."""
 
+    @override
     def __post_init__(self) -> None:
         """Skip the validation of ``TLS``, because there are no PEM files."""
 
+    @override
     def __repr__(self) -> str:
         return "TLS.from_secret(...)" if self.file is None else f"TLS.from_secret_file({self.file!r})"
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Self, cast
+from typing import Self, cast, override
 
 from rapid._base.system.unix import signal
 from rapid._tools.agent.fleet import AgentProcess, Fleet
@@ -61,9 +61,11 @@ class RemoteAgent(AgentProcess):
         self.host = host
         super().__init__(cast("Process", self.handle), name)
 
+    @override
     def release(self) -> None:
         self.host.link.post("members.release", keys=[self.handle.pid], at=None)
 
+    @override
     def _signal(self, number: signal.Signals) -> None:
         self.host.link.post("members.signal", keys=[self.handle.pid], number=int(number), at=None)
 
