@@ -3,6 +3,7 @@
 import re
 from contextlib import suppress
 from typing import Protocol, overload
+lazy from decimal import Decimal
 
 from rapid.errors import SettingsError
 
@@ -54,8 +55,6 @@ def parse_seconds(text: str) -> float:
         return float(rest)
     if len(rest) > _LONGEST_TEXT:
         raise ValueError(f"{len(rest)} characters are too many for a duration; write one such as 500ms or 2m")
-    from decimal import Decimal  # every member loads this module, and few parse durations
-
     total, position = Decimal(0), 0
     while (amount := re.compile(_AMOUNT).match(rest, position)) and amount[2] in _UNITS:
         total, position = total + Decimal(amount[1]) * Decimal(_UNITS[amount[2]]), amount.end()

@@ -16,6 +16,8 @@ from functools import partial
 from types import FrameType
 from typing import Any
 
+lazy import structlog
+
 from rapid._base.log_context import bind_context
 from rapid._base.log_thread import LIMIT, LogThread
 
@@ -161,8 +163,6 @@ def _is_enabled_in_structlog(level: int) -> bool:
     Only a filtering logger of structlog 25.1 or later can tell. Other loggers filter later, on the log's
     thread.
     """
-    import structlog
-
     if level == logging.DEBUG < LOGGER.level:  # structlog passes all levels by default
         return False
     wrapper = structlog.get_config()["wrapper_class"]
@@ -172,8 +172,6 @@ def _is_enabled_in_structlog(level: int) -> bool:
 
 
 def _emit_structured(level: int, event: str, fields: dict[str, Any]) -> None:
-    import structlog
-
     wrapper = structlog.get_config()["wrapper_class"]
     if isinstance(wrapper, type) and issubclass(wrapper, structlog.stdlib.AsyncBoundLogger):
         # its methods are coroutines, which this thread cannot await

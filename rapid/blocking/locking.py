@@ -1,15 +1,15 @@
 """The context manager ``rapid.blocking.locks``."""
 
 from contextlib import AbstractContextManager, suppress
-from typing import TYPE_CHECKING, Self, cast
+from typing import Self, cast
 
 from rapid._base.concurrency.no_loop import require_no_loop
 from rapid._base.concurrency.waiting import wait_for_result
 from rapid.blocking.member import Cluster, unwrap
 from rapid.durations import Duration
-
-if TYPE_CHECKING:
-    from rapid._features.locking.claims import HeldLock
+lazy from rapid._features.locking.claims import HeldLock
+lazy from rapid._features.locking.service import Service
+lazy from rapid._features.work.job import ABANDON_AFTER
 
 
 class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
@@ -21,8 +21,6 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
     """
 
     def __init__(self, cluster: Cluster, name: str = "") -> None:
-        from rapid._features.locking.service import Service  # imported lazily for a faster start
-
         self._service = Service(unwrap(cluster), name)
 
     def __enter__(self) -> Self:
@@ -32,8 +30,6 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
         return self
 
     def __exit__(self, *exception: object) -> None:
-        from rapid._features.work.job import ABANDON_AFTER  # loaded with the service
-
         services = self._service.services
         if services.is_mine:  # a forked child has nothing to end
             # the service warns of a holder that hangs, and keeps its lock

@@ -11,6 +11,7 @@ from rapid.blocking.work import ThreadBlock, on_thread
 from rapid.durations import Duration
 from rapid.errors import CallError
 from rapid.overlay.member import Endpoint, Member
+lazy from rapid._features.messaging import block
 
 
 class messages:  # noqa: N801 - it reads like a function: with blocking.messages(...)
@@ -30,8 +31,6 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
         missed: Callable[[], object] | None = None,
         queue_limit: int = 64 * 1024 * 1024,
     ) -> None:
-        from rapid._features.messaging import block  # imported lazily for a faster start
-
         member, self._has_entered = unwrap(cluster), Event()
         handler, on_loss = self._wrap("handle", handle, 2), self._wrap("missed", missed, 0)
         self._messages = block.messages(member, name, handler, missed=on_loss, queue_limit=queue_limit)

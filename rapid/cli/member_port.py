@@ -4,15 +4,13 @@ import argparse
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
 
 from rapid._member.parsing import parse_address, split_list
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint
-
-if TYPE_CHECKING:
-    from rapid._member.transport.tls import TLS
-    from rapid._member.transport.transport import Transport
+lazy from rapid._member.transport.tls import TLS
+lazy from rapid._member.transport.transport import Transport
+lazy from rapid.settings import Settings
 
 _WITH_VALUE = {
     "secret_file": ("FILE", "a file with the members' shared secret; or set RAPID_SECRET"),
@@ -50,9 +48,6 @@ def parse_members(arguments: Iterable[str]) -> list[Endpoint]:
 @asynccontextmanager
 async def open_transport(tls: TLS | None) -> AsyncIterator[Transport]:
     """Yield a client-only transport for status requests. It does not listen."""
-    from rapid._member.transport.transport import Transport
-    from rapid.settings import Settings
-
     # it never listens, so nothing is received, and nothing is sent that could fail
     transport = Transport(Settings.lan(), lambda *_: None, lambda *_: None, Counter(), tls)
     transport.load_credentials()

@@ -10,7 +10,6 @@ import signal
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from rapid._member.configuration.sources import written_in
 from rapid._member.parsing import duration
@@ -22,10 +21,8 @@ from rapid._tools.agent.printable import printable
 from rapid._tools.agent.reports import Report
 from rapid.cli import agent
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError
-
-if TYPE_CHECKING:
-    from rapid._tools.agent.command.runner import CommandRunner
-    from rapid._tools.agent.service import AgentService
+lazy from rapid._tools.agent.command.runner import CommandRunner, start_failure_status
+lazy from rapid._tools.agent.service import AgentService
 
 STOPPING = ("SIGTERM", "SIGINT")
 PASSED_ON = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
@@ -116,9 +113,6 @@ def run(args: argparse.Namespace) -> int:
         return _fail("no command given; write it after --, as in: rapid run --name beat -- celery beat", 2)
     if not args.name.strip():
         return _fail("--name is empty; give the work a name, such as --name beat", 2)
-    from rapid._tools.agent.command.runner import CommandRunner, start_failure_status
-    from rapid._tools.agent.service import AgentService
-
     # a member that stands by would otherwise find out only at a failover
     if shutil.which(command[0]) is None:
         number = errno.EACCES if os.sep in command[0] and os.path.exists(command[0]) else errno.ENOENT

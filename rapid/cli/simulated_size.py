@@ -1,6 +1,7 @@
 """Checks that a simulated cluster fits into memory. The size limit of real clusters does not apply."""
 
 from rapid.errors import RapidError
+lazy from rapid._tools.bench.machine import read_machine
 
 MEMBER_BYTES = 250
 """A lower bound on the memory of one simulated member, in bytes."""
@@ -8,8 +9,6 @@ MEMBER_BYTES = 250
 
 def check_size(nodes: int) -> str | None:
     """Return why so many members cannot be simulated on this machine, or None."""
-    from rapid._tools.bench.machine import read_machine
-
     try:
         machine = read_machine()
     except ImportError, OSError, RapidError:  # a simulation needs neither psutil nor /proc

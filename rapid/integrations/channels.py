@@ -3,7 +3,7 @@
 import os
 from collections.abc import Mapping
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import rapid
 from rapid._base.arguments import require_whole
@@ -15,9 +15,7 @@ from rapid.durations import Duration, require_seconds
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.channel_queues import GAP, Queues
 from rapid.integrations.topic import GivenCluster, Topic
-
-if TYPE_CHECKING:
-    from rapid.integrations.asgi.messages import Receive, Scope, Send
+lazy from rapid.integrations.asgi.messages import Receive, Scope, Send
 
 try:
     import msgpack

@@ -6,16 +6,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from rapid._base.arguments import require_number
 from rapid.errors import SettingsError
 from rapid.testing.faults import ActiveFault, Fault
 from rapid.testing.located import Located
 from rapid.testing.network import each_of
-
-if TYPE_CHECKING:
-    from rapid.testing.connection_faults import ConnectionFaults
+lazy from rapid.testing.connection_faults import ConnectionFaults
 
 type OwnKind = Callable[[str, float], Awaitable[object]]
 type Kinds = Iterable[str | OwnKind] | Mapping[Any, float]

@@ -3,14 +3,12 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Protocol, override
+from typing import Any, Protocol, override
 
 from rapid.cluster import Cluster
 from rapid.errors import JoinError, StateError
 from rapid.overlay.member import Endpoint, as_endpoint
-
-if TYPE_CHECKING:
-    from rapid.testing.engine.wires import VirtualHost
+lazy from rapid.testing.engine.wires import VirtualHost
 
 type App = Callable[[Cluster], Awaitable[object]]
 

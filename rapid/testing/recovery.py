@@ -3,13 +3,10 @@
 import asyncio
 from collections.abc import Iterator
 from math import inf
-from typing import TYPE_CHECKING
 
 from rapid.errors import WaitTimeout
 from rapid.testing.deadline import Deadline
-
-if TYPE_CHECKING:
-    from rapid.testing.virtual_hosts import VirtualHosts
+lazy from rapid.testing.virtual_hosts import VirtualHosts
 
 POLL = 0.1
 

@@ -4,14 +4,12 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
 from threading import Condition
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from asyncio import AbstractEventLoop, Task
+lazy from asyncio import Future as LoopFuture
 
 from rapid._base.concurrency import green
 from rapid._base.concurrency.originals import RLock
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop, Task
-    from asyncio import Future as LoopFuture
 
 
 def create_future() -> Future[Any]:

@@ -11,14 +11,14 @@ from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from types import ModuleType, SimpleNamespace
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
+lazy import asyncio
+lazy from asyncio import AbstractEventLoop
 
 from rapid._base.concurrency import green, originals
 from rapid._base.concurrency.futures import settle, uncancellable_future
 from rapid._base.concurrency.waiting import Event, wait_for_result
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
+lazy from rapid._base.concurrency.loop import Loop
 
 
 class Thread(Protocol):
@@ -129,10 +129,6 @@ class _BareThread:
 
 def create_loop(kind: Callable[..., AbstractEventLoop] | None = None) -> AbstractEventLoop:
     """Return an event loop for a thread of the library. ``kind`` is a subclass of :class:`.loop.Loop`."""
-    import asyncio  # a program that only logs needs none
-
-    from rapid._base.concurrency.loop import Loop
-
     if sys.platform == "win32":
         # Neither of Windows' two loops can do everything, so the application's policy chooses. A Proactor
         # loop that is created on the main thread takes the signal wake-up.
@@ -145,7 +141,6 @@ def create_loop(kind: Callable[..., AbstractEventLoop] | None = None) -> Abstrac
 
 def start_loop(name: str) -> AbstractEventLoop:
     """Return an event loop that runs on a new thread. Once stopped, it cancels its tasks and is closed."""
-    import asyncio
 
     def serve() -> None:
         with asyncio.Runner(loop_factory=lambda: loop):
@@ -162,7 +157,5 @@ def start_loop(name: str) -> AbstractEventLoop:
 
 def run_loop[Result](main: Coroutine[Any, Any, Result]) -> Result:
     """Run a coroutine like ``asyncio.run``, on a library loop. Call it on one of the library's threads."""
-    import asyncio
-
     with asyncio.Runner(loop_factory=create_loop) as runner:
         return runner.run(main)

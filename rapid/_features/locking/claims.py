@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, override
+from typing import override
 
 from rapid._base.concurrency.mailbox import Mailbox
 from rapid._base.concurrency.originals import RLock
@@ -36,13 +36,11 @@ from rapid._features.work.wakeup import Wakeup
 from rapid._member.runtime.services.lease import Lease
 from rapid.errors import LeaseLost, NotExecuted, Overloaded, RapidError, StateError, WaitTimeout, WireError
 from rapid.views.token import LockToken
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services import Services
-    from rapid._member.runtime.services.lease_client import LeaseClient
-    from rapid._member.runtime.services.lease_rules import LeaseRenewed
-    from rapid.overlay.member import Endpoint
-    from rapid.views.view import View
+lazy from rapid._member.runtime.services import Services
+lazy from rapid._member.runtime.services.lease_client import LeaseClient
+lazy from rapid._member.runtime.services.lease_rules import LeaseRenewed
+lazy from rapid.overlay.member import Endpoint
+lazy from rapid.views.view import View
 
 CLAIMS_LIMIT = 10_000
 """The maximum number of locks that one context may hold or wait for."""

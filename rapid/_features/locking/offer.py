@@ -2,15 +2,12 @@
 
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TYPE_CHECKING
 
 from rapid._features.work.assignment import find_offers
 from rapid._member.runtime.services.lease_rules import Offer
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services import Services
-    from rapid._member.runtime.services.lease_client import Work
-    from rapid.views.view import View
+lazy from rapid._member.runtime.services import Services
+lazy from rapid._member.runtime.services.lease_client import Work
+lazy from rapid.views.view import View
 
 
 class LockOffer:

@@ -1,13 +1,10 @@
 """The route from the grantor to one member: the direct link or, while that fails, a relaying member."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING
 
 from rapid._member.runtime.services.relay import request_through
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services.calls import Calls
-    from rapid.overlay.member import Endpoint
+lazy from rapid._member.runtime.services.calls import Calls
+lazy from rapid.overlay.member import Endpoint
 
 FIRST_TIMEOUT = 1.0
 """The initial timeout of a call in seconds. Only a timeout reveals a link that drops packets."""

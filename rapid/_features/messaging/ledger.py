@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Container
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from rapid._base.concurrency.originals import Lock
 from rapid._features.messaging.backlog import Backlog
@@ -16,9 +15,7 @@ from rapid._features.messaging.batch import ALARMS, FINAL, Batch
 from rapid._member.process.environment import environment
 from rapid.errors import CallError, StateError
 from rapid.overlay.member import Endpoint
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services import Services
+lazy from rapid._member.runtime.services import Services
 
 LEDGER_SERVICE = "published"
 """The service that tells how many messages a member has published.

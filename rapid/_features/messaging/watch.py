@@ -15,16 +15,13 @@ sender, the sender's alarm reaches it. Otherwise some listener that it is connec
 import asyncio
 import struct
 from heapq import nlargest
-from typing import TYPE_CHECKING
 
 from rapid._features.messaging.peer import NEIGHBOURS, Peer, is_sender
 from rapid._member.process.environment import environment
-
-if TYPE_CHECKING:
-    from rapid._features.messaging.exchange import Exchange
-    from rapid._features.messaging.inbox import Inbox
-    from rapid._member.runtime.services import Services
-    from rapid.overlay.member import Endpoint
+lazy from rapid._features.messaging.exchange import Exchange
+lazy from rapid._features.messaging.inbox import Inbox
+lazy from rapid._member.runtime.services import Services
+lazy from rapid.overlay.member import Endpoint
 
 TICK = 3.0
 """Seconds per polling round, or tick. Silence is counted in ticks, so a local pause is not silence."""

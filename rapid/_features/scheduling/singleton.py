@@ -1,11 +1,7 @@
 """The singleton whose owner runs a schedule."""
 
-from typing import TYPE_CHECKING
-
 from rapid._features.work.singleton import singleton
-
-if TYPE_CHECKING:
-    from rapid.overlay.member import Endpoint
+lazy from rapid.overlay.member import Endpoint
 
 
 class ScheduleSingleton(singleton):

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
 
 from rapid._base.isolation import isolate
 from rapid._features.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request, call_service, check_bytes
@@ -11,13 +10,11 @@ from rapid._features.work.origin import Origin
 from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
 from rapid.views.hashing import RingKey
-
-if TYPE_CHECKING:
-    from rapid._features.work.reporter import Reporter
-    from rapid._features.work.state import BlockState
-    from rapid._features.work.term import Term
-    from rapid._member.runtime.services.calls import Payload
-    from rapid.overlay.member import Endpoint
+lazy from rapid._features.work.reporter import Reporter
+lazy from rapid._features.work.state import BlockState
+lazy from rapid._features.work.term import Term
+lazy from rapid._member.runtime.services.calls import Payload
+lazy from rapid.overlay.member import Endpoint
 
 ERROR_LIMIT = 1000
 """The maximum number of characters of a handler's exception that are sent to the caller."""

@@ -3,19 +3,17 @@
 import asyncio
 from collections.abc import Callable, Collection
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from rapid._features.work.calls import check_bytes
 from rapid._member.process.clock import clock
 from rapid._member.runtime.services.stop import POLL
 from rapid.errors import LeaseLost
 from rapid.views.hashing import RingKey
-
-if TYPE_CHECKING:
-    from rapid._features.work.reporter import Reporter
-    from rapid._features.work.state import BlockState
-    from rapid._features.work.term import Term
-    from rapid._features.work.transfer import Transfers
+lazy from rapid._features.work.reporter import Reporter
+lazy from rapid._features.work.state import BlockState
+lazy from rapid._features.work.term import Term
+lazy from rapid._features.work.transfer import Transfers
 
 
 class HandOff[Key: RingKey]:

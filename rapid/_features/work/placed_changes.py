@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from math import inf
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from rapid._base.concurrency.calling import attempt_apart
 from rapid._features.work.assignment import Table
@@ -15,10 +15,8 @@ from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
 from rapid.views.hashing import RingKey
 from rapid.views.view import Change, Evicted, OtherClusterFound, RejoinFailed, View, ViewChange, ViewGap
-
-if TYPE_CHECKING:
-    from rapid import Changes
-    from rapid._features.work.reporter import Reporter
+lazy from rapid import Changes
+lazy from rapid._features.work.reporter import Reporter
 
 BUFFER = 1024
 """The maximum number of views that wait for their placement; :class:`rapid.Changes` buffers as many."""

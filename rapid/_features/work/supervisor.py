@@ -22,7 +22,7 @@ from collections.abc import AsyncIterator, Collection, Coroutine
 from concurrent.futures import Future
 from itertools import islice
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from rapid._base.concurrency.futures import uncancellable_future
 from rapid._base.concurrency.tasks import shield_from_anyio
@@ -54,13 +54,11 @@ from rapid.views.view import (
     ViewGap,
 )
 from rapid.views.work_status import SAMPLE, WorkStatus
-
-if TYPE_CHECKING:
-    from rapid import Changes
-    from rapid._features.work.job import Job
-    from rapid._member.runtime.services import Services
-    from rapid._member.runtime.services.lease_rules import LeaseRenewed
-    from rapid.overlay.member import Endpoint
+lazy from rapid import Changes
+lazy from rapid._features.work.job import Job
+lazy from rapid._member.runtime.services import Services
+lazy from rapid._member.runtime.services.lease_rules import LeaseRenewed
+lazy from rapid.overlay.member import Endpoint
 
 STARTS_AT_ONCE = 500
 """How many items are started, handed off or stopped in one iteration of the event loop."""

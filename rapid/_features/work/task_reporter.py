@@ -2,13 +2,10 @@
 
 from logging import WARNING
 from math import inf
-from typing import TYPE_CHECKING
 
 from rapid._base.log import BoundLog
 from rapid._features.work.steps import Task, find_position
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services import Services
+lazy from rapid._member.runtime.services import Services
 
 SURVIVOR_INTERVAL = 10.0
 """The minimum seconds between two warnings about cancelled tasks that are stuck at the same line."""

@@ -10,6 +10,9 @@ from rapid._member.parsing import is_loopback, parse_address
 from rapid.errors import EndpointError, MetadataError, SettingsError, TLSError
 from rapid.overlay.member import Endpoint, as_endpoint, checked_metadata
 from rapid.settings import Settings
+lazy from rapid._member.configuration.url_check import UrlCheck
+lazy from rapid._member.seeding.seeds import Directory, as_seeds, is_wildcard
+lazy from rapid.discovery import command, directory, dns, file, kubernetes, srv, witness
 
 if TYPE_CHECKING:
     from os import PathLike
@@ -100,8 +103,6 @@ class Config:
 
     def arguments(self, overrides: Overrides) -> dict[str, Any]:
         """Return the arguments of the member. Errors such as :class:`SettingsError` name the field."""
-        from rapid._member.seeding.seeds import as_seeds, is_wildcard
-
         plain = ("votes", "client", "rejoin", "merge", "bootstrap_expect", "cluster_id", "cluster_name")
         given: dict[str, Any] = {name: getattr(self, name) for name in (*plain, "state")}
         given |= {name: value for name, value in overrides.items() if value is not None}
@@ -121,8 +122,6 @@ class Config:
 
     def _listen(self, given: Mapping[str, Any]) -> Endpoint:
         """Return the address to listen on: by default, one at which the seeds can reach this member."""
-        from rapid._member.seeding.seeds import Directory
-
         if self.listen is not None:
             return _endpoint("listen", self.listen)
         seeds = given["seeds"] if "seeds" in given else self._seeds(PORT)
@@ -155,7 +154,6 @@ class Config:
             if timing:
                 raise SettingsError(f"self_check_{min(timing)}", "no effect without self_check; give its URL")
             return None
-        from rapid._member.configuration.url_check import UrlCheck
         from rapid._member.runtime.sickness import SelfCheck
 
         request = UrlCheck(self.self_check)
@@ -171,8 +169,6 @@ class Config:
         return _endpoint("advertise", self.advertise)
 
     def _witness(self, seeds: tuple[Endpoint, ...] | SeedProvider) -> tuple[Endpoint, ...] | SeedProvider:
-        from rapid.discovery import witness
-
         if not self.witness:
             if self.witness_wait is not None:
                 raise SettingsError("witness_wait", "no effect without witness")
@@ -185,9 +181,6 @@ class Config:
         return witness(seeds, wait=self.witness_wait)
 
     def _seeds(self, port: int) -> tuple[Endpoint, ...] | SeedProvider:
-        from rapid._member.seeding.seeds import as_seeds
-        from rapid.discovery import command, directory, dns, file, kubernetes, srv
-
         given = [name for name in SEEDS if getattr(self, name)]
         if len(given) > 1:
             raise SettingsError(given[1], f"not allowed with {given[0]}; give one of {', '.join(SEEDS)}")

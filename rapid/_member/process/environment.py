@@ -11,12 +11,11 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from random import Random, SystemRandom
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
+lazy from asyncio import AbstractEventLoop
 
 from rapid._base.concurrency import originals
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
+lazy from rapid._member.process.loop_thread import loop_thread
 
 __all__ = ["Environment", "current", "environment"]
 
@@ -59,8 +58,6 @@ class Environment:
 
     def library_loop(self) -> LibraryLoop:
         """Return the event loop of this process's members."""
-        from rapid._member.process.loop_thread import loop_thread
-
         return loop_thread()
 
     def at(self, host: str) -> Environment:

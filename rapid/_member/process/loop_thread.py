@@ -16,6 +16,7 @@ from rapid._base.concurrency.threads import Thread, create_loop, start_thread
 from rapid._base.log import log
 from rapid._member.process.foreign_logs import relayed
 from rapid.errors import StateError
+lazy from rapid._member.process.gil.loop import GilLoop
 
 _REST = 1.0
 """Seconds to wait for calls that have been cancelled before the thread ends."""
@@ -43,8 +44,6 @@ def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 def _create_loop() -> asyncio.AbstractEventLoop:
     """Return an event loop that counters GIL starvation on Linux, and a plain one on other systems."""
     if sys.platform == "linux":
-        from rapid._member.process.gil.loop import GilLoop
-
         return create_loop(GilLoop)
     return create_loop()
 

@@ -7,6 +7,7 @@ import sys
 import warnings
 from concurrent.futures import Future
 from typing import Protocol, override
+lazy from multiprocessing.util import Finalize
 
 from rapid._base.concurrency.waiting import wait_for_all
 from rapid._base.log import flush
@@ -77,8 +78,6 @@ def _register_in_worker() -> None:
     """Register :func:`retire_all` in a child of multiprocessing, which does not run atexit's functions."""
     process = sys.modules.get("multiprocessing.process")
     if process is not None and process.parent_process() is not None:
-        from multiprocessing.util import Finalize
-
         # a low priority, so that it runs after the child's own children have ended, which may still use the
         # member
         Finalize(None, retire_all, exitpriority=-1)

@@ -7,16 +7,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from rapid._base.concurrency.originals import monotonic
 from rapid._base.log import log
 from rapid._member.runtime import causes
-
-if TYPE_CHECKING:
-    from rapid._member.process.gil.selector import GilSelector
-    from rapid.settings import Settings
+lazy from rapid._member.process.gil.selector import GilSelector
+lazy from rapid.settings import Settings
 
 NOTABLE, KEPT = 0.05, 512
 """The seconds from which a write is recorded, and the most writes that are kept."""

@@ -3,7 +3,6 @@
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from rapid._member.process.clock import clock
 from rapid.detection.alert import Alert, Status
@@ -12,9 +11,7 @@ from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.views.removals import Heard, Removed, main_reason
 from rapid.views.view import View, ViewChange, ViewGap
-
-if TYPE_CHECKING:
-    from rapid.overlay.configuration import Configuration
+lazy from rapid.overlay.configuration import Configuration
 
 REMOVALS = 128
 """The number of removals that are kept, each with its reports."""

@@ -1,14 +1,12 @@
 """Lists the members of one view with their metadata, for ``rapid members``."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+lazy import json
 
 from rapid._member.runtime.member_report import encode_report
 from rapid._member.transport.status_service import Listing
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.watchdog import Watchdog
-    from rapid.views.view import View
+lazy from rapid._member.runtime.watchdog import Watchdog
+lazy from rapid.views.view import View
 
 PAGE = 128 * 1024
 """The size in bytes at which a page ends. Even with the member that exceeds it, a page fits into a frame."""
@@ -24,8 +22,6 @@ def list_members(check: Watchdog) -> Listing:
 
 def encode_pages(view: View) -> Iterator[bytes]:
     """Yield a view's member list in pages of limited size: JSON objects with ``leader`` and ``members``."""
-    import json  # every member loads this module, and few are asked
-
     leader = view.leader()
     start = json.dumps(leader and str(leader.endpoint))
     rows, size = [], 0

@@ -3,22 +3,20 @@
 import os
 from collections.abc import Callable, Coroutine
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from rapid._base.concurrency.originals import RLock
 from rapid.errors import StateError
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.feed import Changes, Feed
-    from rapid._member.runtime.member_run import MemberRun
-    from rapid._member.runtime.options import Options
-    from rapid._member.runtime.services import Services
-    from rapid._member.runtime.services.agreed_values import ValueWriter
-    from rapid._member.runtime.services.calls import Calls
-    from rapid._member.runtime.services.setup import Setup
-    from rapid.overlay.agreed_values import Value
-    from rapid.overlay.member import Endpoint, NodeId
-    from rapid.views.view import View
+lazy from rapid._member.runtime.feed import Changes, Feed
+lazy from rapid._member.runtime.member_run import MemberRun
+lazy from rapid._member.runtime.options import Options
+lazy from rapid._member.runtime.services import Services
+lazy from rapid._member.runtime.services.agreed_values import ValueWriter
+lazy from rapid._member.runtime.services.calls import Calls
+lazy from rapid._member.runtime.services.setup import Setup
+lazy from rapid.overlay.agreed_values import Value
+lazy from rapid.overlay.member import Endpoint, NodeId
+lazy from rapid.views.view import View
 
 
 class MemberServices:
@@ -46,8 +44,6 @@ class MemberServices:
 
     @cached_property
     def setup(self) -> Setup:
-        from rapid._member.runtime.services.setup import Setup  # only adapters need it
-
         return Setup(*self._arguments)
 
     @property
@@ -148,8 +144,6 @@ class MemberServices:
 
     @cached_property
     def _writer(self) -> ValueWriter:
-        from rapid._member.runtime.services.agreed_values import ValueWriter  # most members write no value
-
         return ValueWriter(self._started_run, self._feed)
 
 

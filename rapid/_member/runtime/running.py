@@ -1,17 +1,15 @@
 """The interface of a running member to the lease client and the agreed values. Tests substitute a fake."""
 
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
+lazy from collections.abc import Callable
+lazy from concurrent.futures import Future
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from concurrent.futures import Future
-
-    from rapid._member.process.environment import Environment
-    from rapid._member.runtime.services.calls import Calls
-    from rapid.overlay.configuration import Configuration
-    from rapid.overlay.member import Endpoint, NodeId
-    from rapid.protocol.node import Node
-    from rapid.views.view import View
+lazy from rapid._member.process.environment import Environment
+lazy from rapid._member.runtime.services.calls import Calls
+lazy from rapid.overlay.configuration import Configuration
+lazy from rapid.overlay.member import Endpoint, NodeId
+lazy from rapid.protocol.node import Node
+lazy from rapid.views.view import View
 
 
 class RunningMember(Protocol):

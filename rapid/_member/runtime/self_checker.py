@@ -9,7 +9,6 @@ from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
 from logging import WARNING
-from typing import TYPE_CHECKING
 
 from rapid._base.callables import seems_async
 from rapid._base.concurrency.calling import attempt
@@ -17,9 +16,7 @@ from rapid._base.concurrency.futures import resolve, uncancellable_future
 from rapid._base.log import log
 from rapid._member.runtime.sickness import REASON_LIMIT, SelfCheck, Sickness
 from rapid._member.transport.daemon_thread import on_daemon_thread
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.driver import Driver
+lazy from rapid._member.runtime.driver import Driver
 
 FIRST_WAIT = 5.0
 LONGEST_WAIT = 300.0

@@ -7,18 +7,16 @@ from collections.abc import Callable
 from contextvars import Context
 from math import inf
 from operator import attrgetter
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from rapid._base.concurrency.mailbox import find_running_loop
 from rapid._base.concurrency.originals import monotonic
 from rapid._base.log import log
 from rapid._member.runtime import causes
 from rapid._member.runtime.disk_watch import DiskWatch
-
-if TYPE_CHECKING:
-    from rapid._member.process.gil.selector import GilSelector
-    from rapid._member.runtime.options import Options
-    from rapid._member.runtime.services.lease_client import LeaseClient
+lazy from rapid._member.process.gil.selector import GilSelector
+lazy from rapid._member.runtime.options import Options
+lazy from rapid._member.runtime.services.lease_client import LeaseClient
 
 PAUSE = 2
 """Probe intervals by which a check must be late to show that the process did not run."""

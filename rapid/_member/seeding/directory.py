@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, override
+from typing import Any, override
 
 from rapid._base.log import log
 from rapid._base.system.files import LockedFile, WatchedFile, describe_owner, find_machine, find_network
@@ -22,9 +22,7 @@ from rapid._member.process.environment import environment
 from rapid.errors import BindError, EndpointError
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, Member, NodeId, as_endpoint
-
-if TYPE_CHECKING:
-    from rapid.views.view import View
+lazy from rapid.views.view import View
 
 SUFFIX = ".member"
 FORMAT = 2

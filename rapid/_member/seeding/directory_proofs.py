@@ -7,7 +7,6 @@ import os
 from contextlib import suppress
 from math import ceil, inf
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from xxhash import xxh64_hexdigest
 
@@ -17,10 +16,8 @@ from rapid._base.system.files import find_machine
 from rapid._member.process.clock import clock
 from rapid._member.seeding.directory import Registration
 from rapid._member.seeding.presence import Presence
-
-if TYPE_CHECKING:
-    from rapid.overlay.member import ClusterId
-    from rapid.protocol.outputs import Installed
+lazy from rapid.overlay.member import ClusterId
+lazy from rapid.protocol.outputs import Installed
 
 
 class DirectoryProofs:

@@ -10,6 +10,7 @@ from functools import lru_cache, partial
 from ipaddress import ip_address
 from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
+lazy from random import Random
 
 from rapid._base.concurrency.calling import attempt, attempt_apart
 from rapid._base.log import log
@@ -28,12 +29,11 @@ from rapid.protocol.reasons import Cause, Reason
 from rapid.protocol.recovery import search
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.settings import Settings
+lazy from rapid._member.seeding.directory import Registration
 
 if TYPE_CHECKING:
     from pathlib import Path
-    from random import Random
 
-    from rapid._member.seeding.directory import Registration
 
 type SeedProvider = Callable[[], Awaitable[Iterable[str | Endpoint]]]
 """Returns the current seeds, as ``host:port`` or endpoints. It is called at every attempt to join, and
@@ -110,8 +110,6 @@ class Directory:
 
     def open(self, cluster_name: str | None) -> Registration:
         """Return the seed provider for a member of this cluster or, with None, a reader of all clusters."""
-        from rapid._member.seeding.directory import Registration
-
         return Registration(self.path, cluster_name, only_sends=self.only_sends)
 
     async def __call__(self) -> Iterable[str | Endpoint]:

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from datetime import UTC
 from difflib import get_close_matches
 from logging import INFO
-from typing import TYPE_CHECKING
 
 from rapid._base.log import log
 from rapid._member.process.clock import wall_clock_ns
@@ -14,11 +13,9 @@ from rapid._member.ticks.record import PREFIX, VERSION, Progress, find_era
 from rapid._member.ticks.rules import read_rule, to_datetime
 from rapid._member.ticks.status import ScheduleStatus
 from rapid.errors import SettingsError
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services import Services
-    from rapid.overlay.agreed_values import Value
-    from rapid.overlay.member import Endpoint
+lazy from rapid._member.runtime.services import Services
+lazy from rapid.overlay.agreed_values import Value
+lazy from rapid.overlay.member import Endpoint
 
 _UNREADABLE = (ValueError, TypeError, AttributeError, OverflowError)
 

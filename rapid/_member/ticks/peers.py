@@ -7,17 +7,15 @@ from contextlib import suppress
 from logging import WARNING
 from math import inf
 from statistics import median_low
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from rapid._base.log import log
 from rapid._member.process.clock import clock
 from rapid._member.runtime.services.survey import AT_ONCE
 from rapid._member.ticks.rules import SECOND
 from rapid.errors import CallError
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services.calls import Calls
-    from rapid.overlay.member import Endpoint
+lazy from rapid._member.runtime.services.calls import Calls
+lazy from rapid.overlay.member import Endpoint
 
 SERVICE = "schedules"
 CLOCK_TOLERANCE = 5 * SECOND

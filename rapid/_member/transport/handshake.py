@@ -4,6 +4,7 @@ import asyncio
 import re
 from collections.abc import Sequence
 from contextlib import closing
+lazy import ssl
 
 from rapid.protocol.reasons import Cause, Reason, get_causes
 
@@ -75,8 +76,6 @@ async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, 
 
 async def _say_hello(addresses: Sequence[str], port: int) -> bytes:
     """Send the first message of TLS, and return the first bytes of the answer; none if the peer closes."""
-    import ssl
-
     context, hello = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.MemoryBIO()
     context.check_hostname = False  # the handshake is never completed
     context.set_alpn_protocols(["h2"])

@@ -4,20 +4,20 @@ import asyncio
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from rapid._base.concurrency.futures import submit
 from rapid.errors import StateError, WaitTimeout
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.member_run import MemberRun
-    from rapid._member.ticks.status import ScheduleStatus
-    from rapid.cluster import Cluster
-    from rapid.overlay.member import Endpoint, NodeId
-    from rapid.views.lock_status import LockStatus
-    from rapid.views.status import MemberStatus
-    from rapid.views.view import View
-    from rapid.views.work_status import WorkStatus
+lazy from rapid._member.runtime.member_run import MemberRun
+lazy from rapid._member.ticks.status import ScheduleStatus
+lazy from rapid._member.transport.status_client import NoStatus
+lazy from rapid._tools.agent.inquiry import ask_member
+lazy from rapid.cluster import Cluster
+lazy from rapid.overlay.member import Endpoint, NodeId
+lazy from rapid.views.lock_status import LockStatus
+lazy from rapid.views.status import MemberStatus
+lazy from rapid.views.view import View
+lazy from rapid.views.work_status import WorkStatus
 
 UPDATE_TIMEOUT = 30.0
 """Seconds to wait for the agreement on an update."""
@@ -133,9 +133,6 @@ class MemberControl:
         )
 
     async def _ask_others(self, run: MemberRun, address: Endpoint) -> dict[str, Any]:
-        from rapid._member.transport.status_client import NoStatus
-        from rapid._tools.agent.inquiry import ask_member
-
         configuration = run.configuration
         observers = sorted(set(configuration.subjects(address))) if configuration is not None else []
         voters = (

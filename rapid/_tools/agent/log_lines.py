@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import override
 
+lazy from structlog.dev import ConsoleRenderer, plain_traceback
+
 from rapid._base.log import LOGGER, METHODS, log
 from rapid._tools.agent.printable import printable
 
@@ -16,9 +18,6 @@ class _Lines(logging.Handler):
 
     @override
     def emit(self, record: logging.LogRecord) -> None:
-        # imported at the first warning, because it would add a third to the start of each agent
-        from structlog.dev import ConsoleRenderer, plain_traceback
-
         fields = {**vars(record)["fields"], "event": vars(record)["event"]}
         # no value may begin a new line, and there are no colours that text from other members could imitate
         line = {name: printable(value) if isinstance(value, str) else value for name, value in fields.items()}

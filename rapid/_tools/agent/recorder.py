@@ -1,18 +1,15 @@
 """Keeps the history and the stream of events that the admin endpoint serves."""
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from rapid._tools.agent.events import Events
 from rapid._tools.agent.reports import Report, now
 from rapid._tools.agent.view_history import ViewHistory
 from rapid.detection.failure_detector import WindowedDetector
-
-if TYPE_CHECKING:
-    from rapid.cluster import Cluster
-    from rapid.detection.alert import Alert
-    from rapid.overlay.configuration import Configuration
-    from rapid.views.view import Change
+lazy from rapid.cluster import Cluster
+lazy from rapid.detection.alert import Alert
+lazy from rapid.overlay.configuration import Configuration
+lazy from rapid.views.view import Change
 
 ALERT_DELAY = 0.05
 """Seconds that alerts are delayed, so that several can be reported together."""

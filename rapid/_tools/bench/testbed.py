@@ -22,6 +22,8 @@ from rapid._tools.bench.origin import AFTER, BEFORE, Origin, origin
 from rapid._tools.bench.peers import Peer, build
 from rapid._tools.bench.progress import Progress
 from rapid.errors import RapidError
+lazy from rapid._tools.bench.hosts.playbook import require_ansible
+lazy from rapid._tools.bench.hosts.testbed import open_hosts
 
 
 class Testbed(Protocol):
@@ -108,11 +110,7 @@ def open_testbed(
     if inventory is not None:
         if sys.platform != "linux":
             raise RapidError(f"--inventory needs Linux, not {name_system()}; run it on one of the hosts")
-        from rapid._tools.bench.hosts.playbook import require_ansible
-
         require_ansible()
-        from rapid._tools.bench.hosts.testbed import open_hosts
-
         source = export.source if export else ROOT
         with open_hosts(inventory, peers, _origin(SHARED, export, limit), source, logs) as hosts:
             yield hosts

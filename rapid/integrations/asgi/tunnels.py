@@ -16,13 +16,11 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import copy_context
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from rapid.errors import CallError, NotExecuted, Overloaded, ServiceAbsent, WireError
 from rapid.overlay.member import Endpoint, Member
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services import Services
+lazy from rapid._member.runtime.services import Services
 
 WINDOW = 256 * 1024
 """Bytes that a tunnel may send ahead of its reader. A single message may exceed this window."""

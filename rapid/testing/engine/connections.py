@@ -5,15 +5,13 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from math import inf, sqrt
-from typing import TYPE_CHECKING, Any, override
+from typing import Any, override
 
 from rapid._base.concurrency.futures import resolve
 from rapid._base.grpc_import import grpc
 from rapid._member.transport.grpc_options import Options
 from rapid.testing.streams import BROKEN, EOF, Server, Stream
-
-if TYPE_CHECKING:
-    from rapid.testing.engine.wires import VirtualHost
+lazy from rapid.testing.engine.wires import VirtualHost
 
 WINDOW = 65535
 """Bytes that may be unread in one direction, unless the receiver's options allow more."""

@@ -6,13 +6,11 @@ from contextlib import ExitStack, contextmanager
 from contextvars import copy_context
 from importlib import import_module
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from rapid._member.process.environment import environment
 from rapid.testing.engine.escapes import replaced
-
-if TYPE_CHECKING:
-    from rapid.testing.engine.scheduler import Scheduler
+lazy from rapid.testing.engine.scheduler import Scheduler
 
 
 def call_inline[Result](function: Callable[..., Result], *arguments: Any) -> Result:

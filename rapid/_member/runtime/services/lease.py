@@ -4,15 +4,13 @@ import asyncio
 from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, override
+from typing import Any, Self, override
 
 from rapid._base.values import named_in
 from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services.lease_client import LeaseClient
-    from rapid.views.token import FencingToken
+lazy from rapid._member.runtime.services.lease_client import LeaseClient
+lazy from rapid.views.token import FencingToken
 
 __all__ = ["Lease", "copy_context_without_work", "current", "guards"]
 

@@ -3,13 +3,10 @@
 import asyncio
 from contextvars import copy_context
 from logging import ERROR, WARNING
-from typing import TYPE_CHECKING
 
 from rapid._base.log import log
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services import Services
+lazy from rapid._member.runtime.services import Services
 
 __all__ = ["LoopWatch"]
 

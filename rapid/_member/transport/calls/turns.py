@@ -7,10 +7,8 @@ nothing. So the limit grows for as long as this member's timers show that it has
 
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from rapid._member.transport.transport import Transport
+lazy from rapid._member.transport.transport import Transport
 
 AT_ONCE = 4
 """The initial limit, and that of an overloaded member."""

@@ -15,6 +15,7 @@ from rapid._base.values import named_in
 from rapid._member.parsing import trim
 from rapid._member.transport.tls import secret as shared
 from rapid.errors import WITHOUT_SSL, TLSError
+lazy from rapid._member.transport.tls.bundle import Bundle
 
 PEM_LIMIT = 16 << 20
 """The most bytes in a file. A bundle of all public authorities has about 250 kB."""
@@ -118,8 +119,6 @@ class TLS:
             if not self.server_name or isinstance(name_of(self.server_name), IPv4Address | IPv6Address):
                 raise TLSError("server_name", f"{self.server_name!r} is not a DNS name")
         found = load(self)
-        from rapid._member.transport.tls.bundle import Bundle
-
         if Bundle(found.ca, found.certificate, time.time()).is_ambiguous:
             log.report(
                 logging.WARNING,

@@ -9,16 +9,17 @@ import os
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
+
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
+lazy from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+lazy from cryptography.hazmat.primitives.serialization import Encoding
+lazy from cryptography.x509 import KeyUsage
+lazy from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from rapid._member.parsing import decode, is_reference, trim
 from rapid._member.transport.tls.secret_strength import find_pattern, find_weakness
 from rapid.errors import TLSError
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-    from cryptography.x509 import KeyUsage
 
 VARIABLE = "RAPID_SECRET"
 FILE_VARIABLE = "RAPID_SECRET_FILE"
@@ -105,8 +106,6 @@ def derive_certificates(field: str, secrets: Sequence[bytes]) -> tuple[bytes, by
 
 def create_key_usage(*, signs: bool, revokes: bool = False) -> KeyUsage:
     """Return the key usage of an authority, which ``signs`` certificates, or else that of a member."""
-    from cryptography.x509 import KeyUsage
-
     return KeyUsage(
         digital_signature=not signs,
         content_commitment=False,
@@ -122,10 +121,6 @@ def create_key_usage(*, signs: bool, revokes: bool = False) -> KeyUsage:
 
 def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) -> bytes:
     """Return the certificate of a member's key, or that of the authority itself."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives.serialization import Encoding
-    from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
-
     # verifiers find an authority by its name, so those of two secrets need different ones
     issuer = f"rapid {hashlib.sha256(authority.public_key().public_bytes_raw()).hexdigest()[:32]}"
     builder = x509.CertificateBuilder(

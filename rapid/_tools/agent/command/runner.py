@@ -6,18 +6,15 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 from rapid._base.system.unix import signal
 from rapid._features.work.shards import shards
 from rapid._features.work.singleton import singleton
 from rapid._member.runtime.services import services_of
 from rapid._tools.agent.command.guarded import TERMINATE_BEFORE, GuardedCommand
-
-if TYPE_CHECKING:
-    from rapid._member.runtime.services.lease import Lease
-    from rapid.cluster import Cluster
-    from rapid.views.token import FencingToken
+lazy from rapid._member.runtime.services.lease import Lease
+lazy from rapid.cluster import Cluster
+lazy from rapid.views.token import FencingToken
 
 HANDOFF_MARGIN = 2.0
 """Seconds that a hand-off lasts beyond the grace period, so that the guard's SIGKILL ends it."""

@@ -3,16 +3,13 @@
 import asyncio
 from collections import Counter
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from rapid._tools.agent.diagnosis import connections, membership, stalls, work
 from rapid._tools.agent.diagnosis.facts import Facts, Finding
 from rapid._tools.agent.diagnosis.work import title
 from rapid._tools.agent.inquiry import Answer, inquire
-
-if TYPE_CHECKING:
-    from rapid._member.transport.transport import Transport
-    from rapid.overlay.member import Endpoint
+lazy from rapid._member.transport.transport import Transport
+lazy from rapid.overlay.member import Endpoint
 
 __all__ = ["Finding", "examine", "title"]
 
