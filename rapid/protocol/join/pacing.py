@@ -4,7 +4,7 @@ A joiner asks its seeds in *rounds*. If a whole cluster did that with a long lis
 to every other. So at a first join with a long list:
 
 1. The seeds have the *order* in which they may found a cluster: by address in an election, and otherwise as
-   listed. A joiner's *rank* is the number of seeds before it. A *client* is no seed, and has the last rank.
+   listed. A joiner's *rank* is the number of seeds before it. A *non-seed* has the last rank.
 2. The first seed broadcasts, and the others wait (see :class:`Role`). A waiter takes its *turn* to broadcast
    when no earlier seed has asked it for a while. As each asks the next running seed, only the earliest does.
 3. A seed that is in a crowd refers its waiters there, so that one view admits them all.
@@ -33,8 +33,8 @@ ROUND = 3
 """A short round and the pause after it. A running seed asks again within this time and its patience."""
 SEED_WAIT, MAX_SEED_WAIT = 0.25, 4
 """The wait for one seed of a short list, and its limit."""
-CLIENT_WAITS = (1.25, 1, MAX_SEED_WAIT)
-"""A client's waits for silent seeds in a row. If a crowd passed over a busy seed, all would get busier."""
+NON_SEED_WAITS = (1.25, 1, MAX_SEED_WAIT)
+"""A non-seed's waits for silent seeds in a row. If a crowd passed over a busy seed, all would get busier."""
 WAIT_PER_LAG = 100
 """Multiply a late timer or a slow refusal by this to estimate the response time on an overloaded host."""
 FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
@@ -71,7 +71,7 @@ class JoinPacing:
         self._quiet_from = -inf
         """When the silence of the earlier seeds begins. A later time makes a broadcaster wait again."""
         self._draw = 0.0
-        """A random fraction that spreads the clients' turns, and the seeds that they ask first."""
+        """A random fraction that spreads the non-seeds' turns, and the seeds that they ask first."""
         # Only a waiter acts on these. A broadcaster updates them, in case it waits again.
         self._broadcaster: Endpoint | None = None
         """The seed to wait at: the earliest that has broadcast, the last referral, or else the first."""
@@ -85,20 +85,20 @@ class JoinPacing:
         self.slowest = 0.0
         """The longest such wait that an answer has ended."""
         # Only the other two roles act on these.
-        self._waits = iter(CLIENT_WAITS)
-        """A client's waits for its next seeds."""
+        self._waits = iter(NON_SEED_WAITS)
+        """A non-seed's waits for its next seeds."""
         self._silent_since = inf
         """Since when no seed of this round has answered."""
 
     # -- whom to ask
 
     @property
-    def is_client(self) -> bool:
+    def is_non_seed(self) -> bool:
         """Whether this is the first join of a process that is not a seed, and so may be one of very many."""
         return self._is_first_join and not self._contacts.is_seed
 
     @property
-    def _needs_clients(self) -> bool:
+    def _needs_non_seeds(self) -> bool:
         """Whether the seeds alone are too few to elect a founder."""
         return self._election.expected > max(1, len(self._contacts.next_seeds))
 
@@ -111,7 +111,7 @@ class JoinPacing:
         """The time from which this process broadcasts: one doubling of the rank adds half a timeout."""
         if not self._rank:
             return self._quiet_from
-        stagger = log2((self._rank + 1) / 2) / 2 + self.is_client * self._draw * 2
+        stagger = log2((self._rank + 1) / 2) / 2 + self.is_non_seed * self._draw * 2
         return self._quiet_from + 2 * self._patience + stagger * self._timeout
 
     def find_role(self, now: float) -> Role:
@@ -122,7 +122,7 @@ class JoinPacing:
 
     def wants_look_up(self, asking: Asking) -> bool:
         """Return whether a seed's first request is slow, which it may be because the list is filling up."""
-        return asking.attempt == 1 and bool(asking.pending) and self._is_first_join and not self.is_client
+        return asking.attempt == 1 and bool(asking.pending) and self._is_first_join and not self.is_non_seed
 
     def on_discovered(self, now: float) -> None:
         """Rank this process among the seeds of the latest look-up."""
@@ -173,23 +173,23 @@ class JoinPacing:
         """Return the peers in the order in which the next round asks them."""
         if self.is_waiting(now):
             return [*(peer for peer in peers if peer not in self._places), *self._order_long_list(now)]
-        if self.is_client and self._needs_clients:  # the candidate counts the processes that ask it
+        if self.is_non_seed and self._needs_non_seeds:  # the candidate counts the processes that ask it
             return sorted(peers)
-        if self.is_client and len(peers) > 1:  # so that the seeds share the joiners
+        if self.is_non_seed and len(peers) > 1:  # so that the seeds share the joiners
             return _rotate(peers, self._context.rng.randrange(len(peers)))
         return list(peers)
 
     def _order_long_list(self, now: float) -> list[Endpoint]:
-        order, is_client = list(self._places), self.is_client
+        order, is_non_seed = list(self._places), self.is_non_seed
         search_at = max(self._broadcast_at, self._searched_at) + ROUND * self._timeout + 2 * self._patience
-        if self._is_electing and not is_client and now > search_at:
+        if self._is_electing and not is_non_seed and now > search_at:
             self._searched_at, self._search_depth = now, self._search_depth + FEW_SEEDS
             return order
-        following = _rotate(order, int(self._draw * len(order)) if is_client else self._rank)
-        if self._last_heard == self._first or (is_client and self._last_heard is None):
+        following = _rotate(order, int(self._draw * len(order)) if is_non_seed else self._rank)
+        if self._last_heard == self._first or (is_non_seed and self._last_heard is None):
             return following
-        # no broadcaster knows of a client, which therefore looks for the first running seed
-        return [self._first, *(order if is_client else following)]
+        # no broadcaster knows of a non-seed, which therefore looks for the first running seed
+        return [self._first, *(order if is_non_seed else following)]
 
     @property
     def _first(self) -> Endpoint:
@@ -216,7 +216,7 @@ class JoinPacing:
         if self.is_waiting(now):
             return min(self._timeout, self._turn - now)
         is_last = not asking.round
-        wait = max(next(self._waits, MAX_SEED_WAIT) if self.is_client else SEED_WAIT, float(is_last))
+        wait = max(next(self._waits, MAX_SEED_WAIT) if self.is_non_seed else SEED_WAIT, float(is_last))
         return min(wait * self._timeout, inf if is_last else self._limit_wait(now))
 
     def wait_after_answer(self, asking: Asking, reply: JoinReply, asked: Asked | None, now: float) -> float:
@@ -230,15 +230,15 @@ class JoinPacing:
             return min(max(wait, self._patience / 2), self._patience, self._turn - now)
         if asked is not None:
             self.extend_wait(asking, now)  # a seed that is in a cluster is the busiest
-        if self._needs_clients and seed != min(self._contacts.next_seeds, default=seed):
+        if self._needs_non_seeds and seed != min(self._contacts.next_seeds, default=seed):
             wait = 0.0  # the crowd gathers at the likely founder, or it would enter in several views
-        return max(wait, (asked is None) * self._timeout) if self.is_client and not self.is_long else 0.0
+        return max(wait, (asked is None) * self._timeout) if self.is_non_seed and not self.is_long else 0.0
 
     def wait_under_load(self, asking: Asking, now: float) -> float:
         """Return for how much longer to ask nobody else. A seed may share this process's overloaded cores."""
         wait = min(WAIT_PER_LAG * self._context.delays.lag(now), MAX_SEED_WAIT * self._timeout)
         asking.extend(until := asking.asked_at + self._is_first_join * wait)
-        is_one_of_many = self.is_client or self.is_waiting(now)
+        is_one_of_many = self.is_non_seed or self.is_waiting(now)
         return max(0.0, until - now) if is_one_of_many and asking.pending else 0.0
 
     def _limit_wait(self, now: float) -> float:
@@ -246,7 +246,7 @@ class JoinPacing:
         seeds, self._silent_since = len(self._contacts.seeds), min(self._silent_since, now)
         if seeds <= FEW_SEEDS or self.is_busy:
             return inf
-        first_three = self._silent_since + sum(CLIENT_WAITS) * self._timeout - now
+        first_three = self._silent_since + sum(NON_SEED_WAITS) * self._timeout - now
         return max(first_three, self._timeout * max(SWEEP / seeds, SHORTEST_WAIT))
 
     def on_answered(self, reply: JoinReply, asked: Asked | None, now: float) -> None:
@@ -255,7 +255,7 @@ class JoinPacing:
         self._last_heard = self._last_heard if asked is None else asked.seed
         self.slowest = max(self.slowest, now - self._unanswered.pop(reply.sender, now))
         self.is_busy |= bool(crowd or (reply.attempt and asked is None))
-        self._waits = iter(() if crowd else CLIENT_WAITS)
+        self._waits = iter(() if crowd else NON_SEED_WAITS)
         self._expect_crowd(crowd)
         self.reset_silence()
 
@@ -265,7 +265,7 @@ class JoinPacing:
 
     def wait_after_failure(self, seed: Endpoint, now: float) -> float:
         """Return the pause before the next seed. On a crowded machine, the first may be about to start."""
-        self._waits, took = iter(CLIENT_WAITS), now - self._unanswered.pop(seed, now)
+        self._waits, took = iter(NON_SEED_WAITS), now - self._unanswered.pop(seed, now)
         return WAIT_PER_LAG * took if self.is_waiting(now) else 0.0
 
     def reset_silence(self) -> None:

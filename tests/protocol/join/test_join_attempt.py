@@ -34,14 +34,14 @@ ELSEWHERE = ClusterId(b"e" * 16)
 # -- whom it asks, and when
 
 
-def test_a_client_gives_each_silent_seed_a_whole_attempt() -> None:
+def test_a_non_seed_gives_each_silent_seed_a_whole_attempt() -> None:
     joiner = JoinerHarness(at(1), at(2), at(3))
     joiner.run(3.0)
     assert [when for when, _ in joiner.asked] == [0.0, 1.25, 2.25]
     assert {seed for _, seed in joiner.asked} == {at(1), at(2), at(3)}
 
 
-def test_a_silent_first_seed_costs_a_client_little_more_than_an_attempt() -> None:
+def test_a_silent_first_seed_costs_a_non_seed_little_more_than_an_attempt() -> None:
     joiner = JoinerHarness(at(1), at(2))
     joiner.seeds[at(2)] = saying(JoinStatus.SAFE_TO_JOIN, at(2))
     joiner.run(5.0)

@@ -64,7 +64,7 @@ def test_a_broadcaster_founds_a_cluster_only_after_it_has_asked_every_seed():
 
 
 @pytest.mark.parametrize("stale", [range(2, 5), LONG], ids=["short", "long"])
-def test_a_client_asks_the_seed_of_a_late_look_up_next(stale):
+def test_a_non_seed_asks_the_seed_of_a_late_look_up_next(stale):
     joiner = Joiner(*stale)
     joiner.attempt.on_discovered([at(50)])
     assert joiner.next_request()[1] == at(50)
@@ -143,12 +143,12 @@ def test_a_waiter_joins_only_the_crowd_of_the_earlier_of_two_broadcasters():
     assert at(5) not in [to for _, to, _ in list_asked(joiner, 3 * WAIT)]
 
 
-def test_clients_find_the_candidate_that_needs_them_although_the_first_seed_is_down():
+def test_non_seeds_find_the_candidate_that_needs_them_although_the_first_seed_is_down():
     start = Start(24, expected := 25)
-    clients = [
+    non_seeds = [
         start.world.add(f"x{number}:7400", seeds=start.all, expected=expected, cluster_name="shop")
         for number in range(2)
     ]
-    start.world.start(running := [*start.rest, *clients])
+    start.world.start(running := [*start.rest, *non_seeds])
     start.expect_cluster(running, 12)
-    assert not {*clients} & {*start.find_broadcasters()}
+    assert not {*non_seeds} & {*start.find_broadcasters()}

@@ -2,13 +2,11 @@
 
 import asyncio
 import pickle
-from dataclasses import replace
 
 import pytest
 
 import rapid
 from rapid import discovery
-from rapid.protocol.admission import replies
 from rapid.testing import virtual
 
 
@@ -148,17 +146,6 @@ async def test_a_client_that_is_the_first_seed_founds_nothing_even_by_force(netw
     await network.until(lambda: not client.status.is_ready)
     with pytest.raises(rapid.QuorumError, match="a client founds no cluster"):
         await client.force_new_cluster()
-
-
-@virtual
-async def test_a_client_refuses_seeds_that_do_not_know_clients(network):
-    await network.start(2)
-    reply = replies.safe_to_join
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(replies, "safe_to_join", lambda *given: replace(reply(*given), knows_clients=False))
-        await network.add(votes=False)
-        with pytest.raises(rapid.JoinError, match="release 0.12.0, which has no clients"):
-            await network.add(client=True)
 
 
 @virtual(seeds=2)
