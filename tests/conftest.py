@@ -28,7 +28,7 @@ gc.set_threshold(50_000)
 # the processes that tests start must buffer their output, as they do for users
 os.environ.pop("PYTHONUNBUFFERED", None)
 # members and commands would read the developer's own
-for _name in ("RAPID_SECRET", "RAPID_SECRET_FILE", "RAPID_ADMIN_TOKEN"):
+for _name in ("RAPID_SECRET", "RAPID_SECRET_FILE", "RAPID_ADMIN_TOKEN", "RAPID_ADMIN_TOKEN_FILE"):
     os.environ.pop(_name, None)
 
 _SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]

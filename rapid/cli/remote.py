@@ -14,11 +14,11 @@ from urllib.parse import quote
 from rapid._member.parsing import trim
 from rapid._tools.agent.address import ADMIN, admin_url
 from rapid.cli.failure import fail
-from rapid.errors import WITHOUT_SSL, EndpointError, RapidError
+from rapid.errors import WITHOUT_SSL, EndpointError, RapidError, SettingsError
+from rapid.integrations import admin_token
 from rapid.overlay.member import Endpoint
 
 VARIABLE = "RAPID_ADMIN"
-TOKEN = "RAPID_ADMIN_TOKEN"
 ANSWER_TIMEOUT = 10.0
 """The timeout in seconds for a query, which needs no agreement among the members."""
 AGREEMENT_TIMEOUT = 60.0
@@ -27,6 +27,7 @@ EXIT_STATUS = (
     "Exit status: 0 on success, 1 when the agent rejected the request or failed, 2 for bad arguments, 3 when"
     " no agent answers."
 )
+_TOKEN_VARIABLES = admin_token.VARIABLE, admin_token.FILE_VARIABLE
 _ROUTE = (
     r"/(members|views?|work|locks|schedules(/reset|/delete)?|placement|alerts|why|events|counters|metrics"
     r"|targets|livez|readyz|update|leave|release-seat|force-new-cluster)$"
@@ -48,6 +49,10 @@ class AgentClient:
 
     def __init__(self, at: Endpoint, prefix: str = "", is_secure: bool = False) -> None:
         self.at, self._prefix, self._is_secure = at, prefix, is_secure
+        # an empty variable opens nothing here, so it counts as unset
+        is_set = any(trim(os.environ.get(name, "")) for name in _TOKEN_VARIABLES)
+        tokens = admin_token.choose_token(None) if is_set else None
+        self._credentials = {"Authorization": f"Bearer {tokens.values[0]}"} if tokens else {}
 
     def check_prefix(self) -> None:
         """Check that an admin endpoint is mounted at the URL's path, or raise :class:`Unreachable`.
@@ -114,9 +119,8 @@ class AgentClient:
         if kind is None:
             raise Unreachable(f"cannot connect to {self.at} with https: {WITHOUT_SSL}")
         connection = kind(self.at.host, self.at.port, timeout=timeout)
-        credentials = {"Authorization": f"Bearer {token}"} if (token := _token()) else {}
         try:
-            connection.request(method, self._prefix + path, body, credentials | (headers or {}))
+            connection.request(method, self._prefix + path, body, self._credentials | (headers or {}))
             with connection.getresponse() as response:
                 yield response
         except TimeoutError:
@@ -174,7 +178,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         "--admin",
         metavar="[HOST:]PORT",
         help=f"the address or URL of an agent's admin endpoint, or of an application's rapid.admin.Admin"
-        f" ({VARIABLE}, else {ADMIN}); its token is read from {TOKEN}",
+        f" ({VARIABLE}, else {ADMIN}); its token is read from {' or '.join(_TOKEN_VARIABLES)}",
     )
     parser.add_argument("--json", action="store_true", help="print JSON instead of text")
 
@@ -193,8 +197,8 @@ def talk(
         agent = AgentClient(*admin_url(args.admin or trim(os.environ.get(VARIABLE, "")) or ADMIN))
     except EndpointError as problem:
         return fail(command, f"{'--admin' if args.admin else VARIABLE}: {problem}", 2)
-    if not ((token := _token()).isascii() and token.isprintable()):
-        return fail(command, f"{TOKEN}: expected printable ASCII characters, without a line break", 2)
+    except SettingsError as problem:
+        return fail(command, problem, 2)
     try:
         agent.check_prefix()
         answer = ask(agent)
@@ -204,7 +208,3 @@ def talk(
         return fail(command, problem, 3)
     print(json.dumps(answer) if args.json else as_text(answer))
     return 0
-
-
-def _token() -> str:
-    return trim(os.environ.get(TOKEN, ""))

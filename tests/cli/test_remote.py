@@ -18,6 +18,7 @@ from rapid._tools.agent.reports import now
 from rapid.cli import COMMANDS, main, remote
 from rapid.detection.alert import AlertReason
 from rapid.errors import StateError
+from rapid.integrations.admin_token import Tokens
 from tests.support.processes import run_command
 from tests.tools.agent.stub import CLUSTER, Stub, at, member
 
@@ -217,14 +218,14 @@ async def test_leave(stub: Stub, capsys: pytest.CaptureFixture[str]) -> None:
 async def test_the_token(
     stub: Stub, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with stub.serving(AdminAccess(loopback=True, token="key")) as where:
+    async with stub.serving(AdminAccess(loopback=True, token=Tokens(["key"]))) as where:
         assert await rapid("leave", where) == 1
         assert "set RAPID_ADMIN_TOKEN" in capsys.readouterr().err
         monkeypatch.setenv("RAPID_ADMIN_TOKEN", "key\r\n")
         assert await rapid("leave", where) == 0
         monkeypatch.setenv("RAPID_ADMIN_TOKEN", "k\ney")
         assert await rapid("leave", where) == 2
-        assert "RAPID_ADMIN_TOKEN: expected printable" in capsys.readouterr().err
+        assert "RAPID_ADMIN_TOKEN: expected a secret of printable" in capsys.readouterr().err
     assert stub.commands == ["leave"]
 
 

@@ -99,6 +99,7 @@ class Config:
     self_check_passes: int | None = None
     admin: str | None = None
     admin_token: str | None = field(default=None, repr=False)
+    admin_token_file: str | None = field(default=None, repr=False)
     placement: str | None = None
 
     def arguments(self, overrides: Overrides) -> dict[str, Any]:

@@ -29,6 +29,7 @@ from rapid import (
 from rapid._tools.agent.admin import Admin
 from rapid._tools.agent.admin_access import AdminAccess
 from rapid._tools.agent.server import bound
+from rapid.integrations.admin_token import Tokens
 from tests.support.markers import SLOW
 
 from .stub import CLUSTER, Stub, at, member
@@ -238,11 +239,11 @@ async def test_a_command_that_fails_says_why(stub: Stub, path: str, refusal: Rap
         (AdminAccess(loopback=True), {"Content-Type": "text/plain"}, 415),
         (AdminAccess(loopback=True), {"Content-Type": "application/json; charset=utf-8"}, 200),
         (ELSEWHERE, JSON, 403),
-        (AdminAccess(loopback=False, token="key"), JSON, 401),
-        (AdminAccess(loopback=False, token="key"), {**JSON, "Authorization": "Bearer kez"}, 401),
-        (AdminAccess(loopback=False, token="key"), {**JSON, "Authorization": "Bearer é"}, 401),
-        (AdminAccess(loopback=False, token="key"), {**JSON, "Authorization": "Bearer key"}, 200),
-        (AdminAccess(loopback=True, token="key"), JSON, 401),
+        (AdminAccess(loopback=False, token=Tokens(["key"])), JSON, 401),
+        (AdminAccess(loopback=False, token=Tokens(["key"])), {**JSON, "Authorization": "Bearer kez"}, 401),
+        (AdminAccess(loopback=False, token=Tokens(["key"])), {**JSON, "Authorization": "Bearer é"}, 401),
+        (AdminAccess(loopback=False, token=Tokens(["key"])), {**JSON, "Authorization": "Bearer key"}, 200),
+        (AdminAccess(loopback=True, token=Tokens(["key"])), JSON, 401),
         (AdminAccess(loopback=True, needs_token=True), JSON, 403),
     ],
 )
@@ -258,7 +259,7 @@ async def test_whose_commands_are_obeyed(
 async def test_strangers_get_only_the_page_the_probes_and_the_metrics(
     stub: Stub, token: str | None, status: int
 ) -> None:
-    guard = AdminAccess(loopback=False, token=token)
+    guard = AdminAccess(loopback=False, token=token and Tokens([token]))
     routes = Admin(stub, stub.record, stub.events, guard, placement=dict).application().routes
     async with stub.serving(guard, placement=dict) as where:
         answers = {}

@@ -6,7 +6,7 @@ import socket
 import time
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from urllib.error import HTTPError
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
 import uvicorn
@@ -70,9 +70,10 @@ async def join(stack, *seeds, **options):
     return member
 
 
-def get(url):
+def get(url, token=None):
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
     try:
-        with urlopen(url, timeout=30) as response:
+        with urlopen(Request(url, headers=headers), timeout=30) as response:
             return response.status, json.load(response)
     except HTTPError as error:
         with error:
@@ -192,7 +193,7 @@ def test_a_blocking_member_is_served_before_its_start_and_after_its_end(monkeypa
     monkeypatch.setenv("RAPID_ADMIN_TOKEN", "key")
     cluster = blocking.Cluster(ANY, settings=LOCAL, metadata={"zone": "a"})
     with Admin(cluster, token="key\n").serve(0) as url:
-        assert (get(f"{url}readyz")[1]["state"], get(f"{url}locks")[0]) == ("joining", 503)
+        assert (get(f"{url}readyz")[1]["state"], get(f"{url}locks", "key")[0]) == ("joining", 503)
         with cluster:
             assert main(["update", "--metadata", "role=web", "--admin", f"{url}members?x=1"]) == 0
             assert cluster.me.metadata == {"role": "web", "zone": "a"}
@@ -206,7 +207,7 @@ def test_a_blocking_member_is_served_before_its_start_and_after_its_end(monkeypa
 
 async def test_a_served_application_answers_while_the_event_loop_is_blocked():
     async with Cluster(ANY, settings=LOCAL) as cluster, Admin(cluster).serve(0) as url:
-        assert get(f"{url}members")[1]["size"] == 1  # blocks this loop
+        assert get(f"{url}members", "key")[1]["size"] == 1  # blocks this loop
 
 
 async def test_watch_misses_nothing_and_does_not_hold_up_the_shutdown(monkeypatch):

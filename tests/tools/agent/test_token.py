@@ -1,0 +1,143 @@
+"""The admin token: what counts as one, where it is read from, and what it guards."""
+
+import asyncio
+import os
+
+import pytest
+from structlog.testing import capture_logs
+
+from rapid import SettingsError
+from rapid._tools.agent.admin import Admin
+from rapid._tools.agent.admin_access import AdminAccess
+from rapid._tools.agent.agent_config import configured
+from rapid._tools.agent.service import AgentService
+from rapid.cli import main
+from rapid.integrations import admin_token
+from rapid.integrations.admin_token import FILE_VARIABLE, VARIABLE, Tokens, choose_token
+from tests.support.waiting import until
+
+from .stub import Stub, member
+from .test_admin import ask
+
+PLACEHOLDERS = [
+    *("$(openssl rand -hex 16)", "$(pw)", "`openssl rand -hex 16`", "${T}", "${T:-}", "prod-${T}", "$T"),
+    *("{{ token }}", "{{.T}}", "${{ secrets.T }}", '"{{ t }}"', "'$TOKEN'", "<no value>", "<nil>", "null"),
+    *('""', "''", '" "', "'\"\"'"),
+]
+
+
+@pytest.fixture
+def file(tmp_path, monkeypatch):
+    monkeypatch.setattr(admin_token, "REREAD", 0.0)
+    monkeypatch.setenv(FILE_VARIABLE, str(path := tmp_path / "token"))
+    return path
+
+
+@pytest.mark.parametrize("text", PLACEHOLDERS)
+def test_a_placeholder_is_no_token(text, file, monkeypatch):
+    file.write_text(text)
+    with pytest.raises(SettingsError, match=r"^token: .*placeholder"):
+        choose_token(text)
+    with pytest.raises(SettingsError, match=f"^{FILE_VARIABLE}: .*placeholder"):
+        choose_token(None)
+    monkeypatch.delenv(FILE_VARIABLE)
+    monkeypatch.setenv(VARIABLE, text)
+    with pytest.raises(SettingsError, match=r"^admin_token: .*placeholder"):
+        AgentService(configured({"listen": "127.0.0.1:0", "admin": "0"}, None), print)
+
+
+@pytest.mark.parametrize("text", ["key", "q2+/Zw==", "a$b(c){d}<e>'f", "two words"])
+def test_a_password_is_a_token(text):
+    assert choose_token(text).accept(text)
+
+
+def test_a_replaced_file_takes_effect_unless_it_is_unusable(file):
+    file.write_bytes(b"\xef\xbb\xbf# rotated\r\nold\r\n")
+    tokens = choose_token(None)
+
+    def accepted():
+        return [one for one in ("old", "new", "", "# rotated", "${T}") if tokens.accept(one)]
+
+    assert accepted() == ["old"]
+    file.write_text("new\nold\n")
+    assert accepted() == ["old", "new"]
+    file.write_text("new")
+    assert accepted() == ["new"]
+    file.write_text("${T}")
+    with capture_logs() as logged:
+        assert accepted() == ["new"]
+    assert [one["event"] for one in logged] == ["admin token rejected"]
+    file.unlink()
+    assert accepted() == ["new"]
+
+
+@pytest.mark.linux
+def test_a_pipe_is_read_once(file):
+    reader, writer = os.pipe()
+    os.write(writer, b"key\n")
+    os.close(writer)
+    with open(reader), capture_logs() as logged:
+        assert choose_token(None, file=f"/dev/fd/{reader}").accept("key")
+    assert logged == []
+
+
+@pytest.mark.parametrize(
+    "content",
+    [None, b"", b"# key\n", b"RAPID_ADMIN_TOKEN=key", "key".encode("utf-16"), b"k" * 70_000],
+    ids=range(6),
+)
+def test_an_unusable_file_is_refused(file, content):
+    if content is not None:
+        file.write_bytes(content)
+    with pytest.raises(SettingsError, match=f"^{FILE_VARIABLE}: "):
+        choose_token(None)
+
+
+def test_the_variables_exclude_each_other_and_neither_may_be_empty(file, monkeypatch):
+    file.write_text("filed")
+    monkeypatch.setenv(VARIABLE, "key")
+    with pytest.raises(SettingsError, match="give one of them"):
+        choose_token(None)
+    assert choose_token("given").values == ["given"]
+    monkeypatch.delenv(VARIABLE)
+    for path in ("", "hunter2"):
+        monkeypatch.setenv(FILE_VARIABLE, path)
+        with pytest.raises(SettingsError, match="cannot read") as caught:
+            AgentService(configured({"listen": "127.0.0.1:0", "admin": "0"}, None), print)
+        assert "hunter2" not in str(caught.value)
+
+
+async def test_an_agent_and_the_commands_read_the_file(file, tmp_path, monkeypatch):
+    file.write_text("key\n")
+    (path := tmp_path / "agent.toml").write_text('listen = "127.0.0.1:0"\nadmin = "0"\nadmin_token = "old"')
+    reports = []
+    agent = AgentService(configured({}, str(path)), reports.append)
+    running = asyncio.create_task(agent.run())
+    try:
+        await until(lambda: any(report["event"] == "view" for report in reports))
+        command = ["members", "--admin", reports[0]["url"]]
+        assert await asyncio.to_thread(main, command) == 0
+        monkeypatch.delenv(FILE_VARIABLE)
+        assert await asyncio.to_thread(main, command) == 1
+        monkeypatch.setenv(VARIABLE, "old")
+        assert await asyncio.to_thread(main, command) == 1
+    finally:
+        await agent.leave()
+        await running
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1:7480", "rapid.example.org"])
+async def test_a_token_guards_loopback_too_whatever_host_a_proxy_sends(host):
+    stub, guard = Stub(), AdminAccess(loopback=True, token=Tokens(["key"]))
+    stub.change([member(0)])
+    routes = Admin(stub, stub.record, stub.events, guard, placement=dict).application().routes
+    async with stub.serving(guard, placement=dict) as where:
+        answered = {
+            route.path
+            for route in routes
+            for method in route.methods
+            if (await asyncio.to_thread(ask, where, route.path, method, {"Host": host}))[0] != 401
+        }
+        operator = {"Host": host, "Authorization": "Bearer key"}
+        assert (await asyncio.to_thread(ask, where, "/members", "GET", operator))[0] == 200
+    assert answered == {"/", "/livez", "/readyz", "/metrics"}
