@@ -217,6 +217,9 @@ class Supervisor[Key: RingKey]:
             return []
         return [term for term in (*self._terms.copy().values(), *self._ending.copy()) if term.running]
 
+    def list_owned(self) -> list[str]:
+        return [str(item) for item in self.state.owned.values()]
+
     def status(self) -> WorkStatus:
         state, running, now = self.state, self.running(), self.state.clock()
         return WorkStatus(

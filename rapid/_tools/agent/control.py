@@ -9,6 +9,7 @@ from typing import Any
 from rapid._base.concurrency.futures import submit
 from rapid.errors import StateError, WaitTimeout
 lazy from rapid._member.runtime.member_run import MemberRun
+lazy from rapid._member.runtime.services.survey import survey
 lazy from rapid._member.ticks.status import ScheduleStatus
 lazy from rapid._member.transport.status_client import NoStatus
 lazy from rapid._tools.agent.inquiry import ask_member
@@ -23,6 +24,8 @@ UPDATE_TIMEOUT = 30.0
 """Seconds to wait for the agreement on an update."""
 ASKING_TIMEOUT = 1.0
 """Seconds to wait for the status of another member."""
+SURVEY_TIMEOUT = 2.0
+"""Seconds to wait for the work of other members."""
 VOTERS_ASKED = 3
 """The maximum number of voters that are asked why a member was removed."""
 ASKING_PAUSE = 0.25
@@ -77,9 +80,10 @@ class MemberControl:
                 self._explain_timeout("the request stays pending and may still succeed")
             ) from None
 
-    async def survey_work(self) -> Mapping[Endpoint, tuple[WorkStatus, ...] | None]:
-        """See :meth:`rapid.Cluster.survey_work`."""
-        return await self._cluster.survey_work()
+    async def survey_work(self, search: str) -> Mapping[Endpoint, tuple[WorkStatus, ...] | None]:
+        """See :meth:`rapid.Cluster.survey_work`. With ``search``, samples have the items that contain it."""
+        calls = self._cluster._services.require_run().calls
+        return await survey(calls, self._cluster.view.offers, SURVEY_TIMEOUT, search)
 
     async def survey_locks(self) -> Mapping[Endpoint, tuple[LockStatus, ...] | None]:
         """See :meth:`rapid.Cluster.survey_locks`."""

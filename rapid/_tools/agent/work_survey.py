@@ -18,7 +18,7 @@ REUSED = 1.0
 ABANDONED = 100
 """The maximum number of remembered contexts that no member offers any more. The latest are kept."""
 
-type Survey = Callable[[], Awaitable[Mapping[Endpoint, tuple[WorkStatus, ...] | None]]]
+type Survey = Callable[[str], Awaitable[Mapping[Endpoint, tuple[WorkStatus, ...] | None]]]
 
 
 class Workers:
@@ -63,15 +63,16 @@ class WorkSurvey:
         self._survey = survey
         self._lock = asyncio.Lock()
         self._view: View | None = None
+        self._search = ""
         self._expires = 0.0
         self._answer: dict[str, Any] = {}
 
-    async def read(self, view: View) -> dict[str, Any]:
+    async def read(self, view: View, search: str = "") -> dict[str, Any]:
         """Return the status of each member's contexts, by address; None for a member that did not answer."""
         clock = asyncio.get_running_loop().time
         async with self._lock:
-            if view is not self._view or clock() >= self._expires:
-                found = await self._survey()
+            if view is not self._view or search != self._search or clock() >= self._expires:
+                found = await self._survey(search)
                 self._answer = {
                     str(endpoint): None if blocks is None else [asdict(block) for block in blocks]
                     for endpoint, blocks in found.items()
@@ -79,5 +80,5 @@ class WorkSurvey:
                 if view is self._workers.view:  # an older answer would revive work that has gone since
                     for endpoint, blocks in found.items():
                         self._workers.add(endpoint, blocks or ())
-                self._view, self._expires = view, clock() + REUSED
+                self._view, self._search, self._expires = view, search, clock() + REUSED
             return self._answer

@@ -73,7 +73,7 @@ class Stub:
             updated=[replace(known, metadata=kept, votes=known.votes if votes is None else votes)]
         )
 
-    async def survey_work(self) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
+    async def survey_work(self, search: str) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
         return dict(self.work)
 
     async def leave(self) -> None:

@@ -314,3 +314,23 @@ def test_a_member_outlives_its_admin_quietly_and_its_changes_are_still_counted(h
         member.update(metadata={"a": "b"})
         assert "\nrapid_view_changes_total 1.0\n" in asyncio.run(scrape(member))
     assert not [entry for entry in logs if "subscription" in entry["event"]]
+
+
+async def test_a_search_finds_an_item_beyond_the_sample_and_among_many_that_contain_it():
+    async def idle(*_):
+        await asyncio.Event().wait()
+
+    async with AsyncExitStack() as stack:
+        a = await join(stack)
+        await stack.enter_async_context(rapid.shards(a, [*(f"T{n}" for n in range(1, 150)), "T"], idle))
+        locks = await stack.enter_async_context(rapid.locks(a))
+        await stack.enter_async_context(locks.hold("t149"))
+        url = await stack.enter_async_context(Admin(a).serve("127.0.0.1:0"))
+
+        async def search(text):
+            _, answer = await asyncio.to_thread(get, f"{url}work?search={text}", "key")
+            return {block["kind"]: block["sample"] for block in answer["work"][str(a.endpoint)]}
+
+        await until(lambda: a.work[0].owned == 150)
+        assert await search("t149") == {"shards": ["T149"], "locks": ["t149"], "singleton": []}
+        assert (await search("T"))["shards"][0] == "T"
