@@ -21,9 +21,9 @@ class PolicyError(RapidError, ValueError):
         """The name of the constraint; empty if the error is outside of one."""
 
     @override
-    def __reduce__(self) -> tuple[type[PolicyError], tuple[str, int, int, str]]:
+    def __reduce__(self) -> tuple[type[PolicyError], tuple[str, int, int, str], dict[str, object]]:
         # keeps the attributes when the error is pickled
-        return type(self), (self.problem, self.line, self.column, self.constraint)
+        return type(self), (self.problem, self.line, self.column, self.constraint), vars(self)
 
 
 class DataError(RapidError, ValueError):
@@ -50,8 +50,8 @@ class Infeasible(RapidError):
         """
 
     @override
-    def __reduce__(self) -> tuple[type[Infeasible], tuple[tuple[str, ...], bool, str]]:
-        return type(self), (self.constraints, self.is_minimal, self._cause)
+    def __reduce__(self) -> tuple[type[Infeasible], tuple[tuple[str, ...], bool, str], dict[str, object]]:
+        return type(self), (self.constraints, self.is_minimal, self._cause), vars(self)
 
 
 class SolveTimeout(RapidError, TimeoutError):

@@ -15,8 +15,8 @@ class ScenarioError(RapidError, ValueError):
         self._problem = problem
 
     @override
-    def __reduce__(self) -> tuple[type[ScenarioError], tuple[str, str]]:
-        return type(self), (self.field, self._problem)
+    def __reduce__(self) -> tuple[type[ScenarioError], tuple[str, str], dict[str, object]]:
+        return type(self), (self.field, self._problem), vars(self)
 
 
 class InvariantViolation(RapidError, AssertionError):
@@ -39,6 +39,8 @@ class InvariantViolation(RapidError, AssertionError):
         """The last events, each a line of text."""
 
     @override
-    def __reduce__(self) -> tuple[type[InvariantViolation], tuple[str, str, int, float, list[str]]]:
+    def __reduce__(
+        self,
+    ) -> tuple[type[InvariantViolation], tuple[str, str, int, float, list[str]], dict[str, object]]:
         # keeps all fields when a worker process returns the error
-        return type(self), (self.invariant, self.problem, self.seed, self.at, self.trace)
+        return type(self), (self.invariant, self.problem, self.seed, self.at, self.trace), vars(self)

@@ -96,6 +96,16 @@ async def collect_sick_values():
         return {"sick View": view, "sick MemberStatus": cluster.status}
 
 
+def change_each_setting():
+    """Return settings in which no field has its default."""
+
+    def change(default):
+        return default + 1 if isinstance(default, int) else min(default * 1.5, 777.0) or 0.25
+
+    fields = dataclasses.fields(rapid.Settings)
+    return rapid.Settings(**{field.name: change(field.default) for field in fields})
+
+
 def collect_values():
     cluster_id, endpoint, node_id = "ab" * 16, rapid.Endpoint("10.0.0.1", 7400), rapid.NodeId(b"n" * 16)
     arguments = {
@@ -128,6 +138,7 @@ def collect_values():
         elif isinstance(value, type) and issubclass(value, Exception):
             found[name] = value("a reason")
     found["Settings"] = dataclasses.replace(rapid.Settings.local(), join_timeout=77.0, queue_limit=12345678)
+    found["changed Settings"] = change_each_setting()
     with tempfile.TemporaryDirectory() as scratch, chdir(scratch):
         cli.main(["certs", ".", "--host", "localhost"])
         found["TLS"] = rapid.TLS(ca="ca.pem", certificate="member-localhost.pem", key="member-localhost.key")
