@@ -96,7 +96,9 @@ def _aliases(shown: Iterable[Definition]) -> list[Definition]:
         if isinstance(node, ast.Name) and not node.id.isupper() and not node.id.startswith("_")
     }
     headed = {found for names in public().values() for found in names.values()}
-    aliases = (one for one in used - headed if one and one.doc and isinstance(one.node, ast.Assign))
+    aliases = (
+        one for one in used - headed if one and one.doc and isinstance(one.node, ast.Assign | ast.TypeAlias)
+    )
     return sorted(aliases, key=lambda one: (one.name, one.module))
 
 

@@ -3,5 +3,6 @@
 from rapid import blocking
 from rapid.cluster import Cluster
 
-type AnyCluster = Cluster | blocking.Cluster
+# no `type` statement, which `isinstance` would refuse
+AnyCluster = Cluster | blocking.Cluster
 """A member, asynchronous or blocking."""

@@ -3,14 +3,12 @@
 from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
 from math import inf
-from typing import TYPE_CHECKING, Self, override
+from typing import Self, override
 
 from rapid._base.arguments import require_number
 from rapid.durations import require_seconds
 from rapid.errors import SettingsError
-
-if TYPE_CHECKING:
-    from rapid.testing.located import Located
+from rapid.testing.located import Located
 
 
 @dataclass(frozen=True, repr=False)

@@ -33,6 +33,13 @@ def test_the_typed_arguments_are_the_fields():
     assert get_type_hints(settings._Arguments) == expected
 
 
+@pytest.mark.parametrize("name", [one.name for one in fields(Settings) if type(one.default) is int])
+def test_a_count_refuses_a_fraction(name):
+    with pytest.raises(rapid.SettingsError) as refused:
+        Settings(**{name: getattr(Settings(), name) + 0.5})
+    assert refused.value.field == name
+
+
 def test_the_settings_that_an_error_suggests_are_valid():
     with pytest.raises(rapid.SettingsError) as refused:
         rapid.Cluster("127.0.0.1:0", settings="lan")

@@ -58,7 +58,7 @@ def test_the_reference_begins_with_the_cluster_and_hides_internals() -> None:
 
 def test_the_aliases_in_signatures_are_explained() -> None:
     _, types = pages.render(api.page_of("rapid")).split("## Types in signatures")
-    assert {"Handler", "Key", "Place", "RingKey"} <= set(re.findall(r"(?m)^- `(\w+) = ", types))
+    assert {"Handler", "Keys", "Place", "RingKey"} <= set(re.findall(r"(?m)^- `type (\w+)", types))
 
 
 def test_everything_public_has_a_docstring() -> None:
