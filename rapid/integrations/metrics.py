@@ -105,6 +105,7 @@ METRICS = (
     Metric(
         "rapid.state", "gauge", "1", "1 for the state that the member is in", _read_state, ("rapid.state",)
     ),
+    _of_status("rapid.clients", "{client}", "Clients that follow this member", lambda status: status.clients),
     _of_changes("rapid.view.changes", "{view}", "Views after the first", "changes"),
     _of_changes("rapid.views.skipped", "{view}", "Views that were skipped", "skipped"),
     _of_changes("rapid.members.joined", "{member}", "Members that joined", "joined"),

@@ -142,6 +142,7 @@ class MemberProgram(Program):
         """
         network = self._network
         peers = [one for host, one in network._programs.items() if one is self or network._is_running(host)]
+        peers = [one for one in peers if not (isinstance(one, MemberProgram) and one.options.get("client"))]
         peers.sort(key=lambda one: not self._may_found(one))
         return [one._address for one in peers]
 
@@ -149,7 +150,7 @@ class MemberProgram(Program):
         if not isinstance(other, MemberProgram):
             return False
         is_ours = other.options.get("cluster_name", "") == self.options.get("cluster_name", "")
-        return is_ours and bool(other.options.get("votes", True)) and not other.options.get("client")
+        return is_ours and bool(other.options.get("votes", True))
 
     @override
     async def _stop(self) -> None:

@@ -105,6 +105,11 @@ class MemberStatus:
     tls_warnings: tuple[str, ...] = ()
     """Human-readable warnings about new files that cannot be used, and the peers whose secret or TLS
     configuration differs. The member stays ready."""
+    client: bool = False
+    """Whether this process is a client. It is healthy while it has a current view. Its state is
+    ``quorum_lost`` while no server gives it one, and ``reason`` has each server's error."""
+    clients: int = 0
+    """The number of clients that follow the views of this member."""
 
     @property
     def is_ready(self) -> bool:

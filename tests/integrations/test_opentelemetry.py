@@ -22,6 +22,7 @@ from .clusters import ANY, LOCAL, QUICK, cluster_of, until_agreed
 
 GAUGES = {
     "rapid.cluster.size",
+    "rapid.clients",
     "rapid.view.version",
     "rapid.ready",
     "rapid.state",

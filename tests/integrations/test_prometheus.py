@@ -21,6 +21,7 @@ STABLE = {
     "rapid_cluster_size": "gauge",
     "rapid_view_version": "gauge",
     "rapid_ready": "gauge",
+    "rapid_clients": "gauge",
     "rapid_state": "gauge",
     "rapid_view_changes": "counter",
     "rapid_views_skipped": "counter",

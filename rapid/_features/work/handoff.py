@@ -7,6 +7,7 @@ from typing import Any
 
 from rapid._features.work.calls import check_bytes
 from rapid._member.process.clock import clock
+from rapid._member.runtime.services.calls import find_caller
 from rapid._member.runtime.services.stop import POLL
 from rapid.errors import LeaseLost
 from rapid.views.hashing import RingKey
@@ -63,8 +64,8 @@ class HandOff[Key: RingKey]:
     async def _finish_calls(self, term: Term[Key], deadline: float, *, hurries: bool = False) -> bool:
         """Wait for an item's running calls, and new nested ones; return whether all finished in time.
 
-        An exit waits only for callers in the view, and if it ``hurries``, only within its budget. A thread
-        gets that time even without its caller, because it would run on beside the next owner.
+        An exit waits only for clients and callers in the view, and if it ``hurries``, only within its budget.
+        A thread gets that time even without its caller, because it would run on beside the next owner.
         """
         block, began = self._block, clock()
         while calls := [call for call in term.calls if not term.tasks[call]]:
@@ -72,7 +73,9 @@ class HandOff[Key: RingKey]:
             if hurries:
                 end = min(end, max(began, block.exit_began) + block.budget.call_time, block.exit_deadline)
             view = block.services.require_view()
-            is_wanted = block.exit_began == inf or any(term.callers[call] in view for call in calls)
+            is_wanted = block.exit_began == inf or any(
+                find_caller(view, term.callers[call]) for call in calls
+            )
             if not (is_wanted or block.job.handles_on_threads) or (left := end - clock()) <= 0:
                 return False
             await asyncio.wait(calls, timeout=min(left, POLL))

@@ -12,6 +12,9 @@ class Conditions:
     """The problems that the node, the watchdog and the features have found. Any thread may set one."""
 
     def __init__(self) -> None:
+        self.is_client: bool = False
+        self.clients: int = 0
+        """The number of clients that follow this member."""
         self.hangs: dict[object, str] = {}
         """A description of each context whose event loop does not respond."""
         self.problems: dict[object, str] = {}
@@ -55,9 +58,18 @@ class Conditions:
         """Return ``found`` with these conditions added. The first one that applies sets its ``reason``."""
         if not self.confirmed and found.state is MemberState.HEALTHY:
             found = replace(found, state=MemberState.QUORUM_LOST)
-        if self.degraded or self.seats or self.unreachable or self.tls_warnings:
+        if (
+            self.degraded
+            or self.seats
+            or self.unreachable
+            or self.tls_warnings
+            or self.is_client
+            or self.clients
+        ):
             found = replace(
                 found,
+                client=self.is_client,
+                clients=self.clients,
                 network_degraded=self.degraded,
                 seats=self.seats,
                 unreachable=self.unreachable,

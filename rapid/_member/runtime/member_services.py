@@ -6,7 +6,9 @@ from functools import cached_property
 from typing import Any, cast
 
 from rapid._base.concurrency.originals import RLock
+from rapid._member.runtime.clients import NOT_A_MEMBER
 from rapid.errors import StateError
+lazy from rapid._member.runtime.clients.run import ClientRun
 lazy from rapid._member.runtime.feed import Changes, Feed
 lazy from rapid._member.runtime.member_run import MemberRun
 lazy from rapid._member.runtime.options import Options
@@ -27,17 +29,18 @@ class MemberServices:
 
     def __init__(self, feed: Feed, listen: Endpoint, advertise: Endpoint | None, options: Options) -> None:
         self.settings = options.settings
+        self.is_client = options.client
         self.has_started = False
         self.is_closing = False
         """Whether the member was told to close. ``closed`` becomes true later, when it has stopped."""
         self._feed = feed
         self._arguments = listen, advertise, options
         self._pid = os.getpid()
-        self._run: MemberRun | None = None
+        self._run: MemberRun | ClientRun | None = None
         self._shared: dict[object, Any] = {}
         self._sharing = RLock()  # a factory may need another shared object
 
-    def attach(self, run: MemberRun) -> None:
+    def attach(self, run: MemberRun | ClientRun) -> None:
         """Store the started ``MemberRun``, and expose its parts directly, so that calls need no wrapper."""
         self._run, self.environment, self.lease = run, run.environment, run.lease
         self.call, self.call_later, self.count = run.call, run.call_later, run.count
@@ -82,14 +85,14 @@ class MemberServices:
     def require_member(self) -> None:
         self.require_run()
 
-    def require_bound(self) -> MemberRun:
+    def require_bound(self) -> MemberRun | ClientRun:
         """Return the running member; raise StateError before its address is bound."""
         self.require_same_process()
         if self._run is None or not self._run.is_bound:
             raise StateError("the member does not listen yet; call start() or bind() first")
         return self._run
 
-    def require_run(self, *, or_resuming: bool = False) -> MemberRun:
+    def require_run(self, *, or_resuming: bool = False) -> MemberRun | ClientRun:
         """Return the running member; raise StateError before it has joined and after its end."""
         run = self.require_bound()
         if self.is_closing or self._feed.closed:
@@ -97,6 +100,15 @@ class MemberServices:
         if not (or_resuming and run.resumes):
             self.require_view()
         return run
+
+    def refuse_client(self, limitation: str) -> None:
+        if self.is_client:
+            raise StateError(NOT_A_MEMBER.format(limitation))
+
+    def require_node(self, limitation: str, *, or_resuming: bool = False) -> MemberRun:
+        """Return the running member as :meth:`require_run` does, but refuse a client."""
+        self.refuse_client(limitation)
+        return cast("MemberRun", self.require_run(or_resuming=or_resuming))
 
     @cached_property
     def endpoint(self) -> Endpoint:
@@ -114,6 +126,7 @@ class MemberServices:
         return self._feed.reader(first=first)
 
     async def compare_and_set(self, name: str, expected: Value | None, data: bytes | None) -> Value | None:
+        self.refuse_client("cannot change the cluster's records")
         return await self._writer.compare_and_set(self.require_view(), name, expected, data)
 
     def report(self, key: object, problem: str | None) -> None:
@@ -126,7 +139,7 @@ class MemberServices:
         return self._feed.explain(problem, guess)
 
     def before_leave(self, farewell: Callable[[], Coroutine[object, object, None]]) -> None:
-        self._started_run.farewells.add(farewell)
+        cast("MemberRun", self._started_run).farewells.add(farewell)
 
     def after_close(self, function: Callable[[], object]) -> None:
         self._feed.ended.add_done_callback(lambda _: function())
@@ -138,7 +151,7 @@ class MemberServices:
             return cast("Shared", self._shared[factory])
 
     @cached_property
-    def _started_run(self) -> MemberRun:
+    def _started_run(self) -> MemberRun | ClientRun:
         # without the check for a fork: a forked worker may ask for the address of its parent's member
         return self._run if self._run is not None and self._run.is_bound else self.require_bound()
 

@@ -15,6 +15,8 @@ MAX_CONNECTIONS = 2560
 One that is turned away backs off, and may need a view change of its own."""
 MAX_OUTBOUND = 2048
 """The most streams to peers."""
+MAX_CLIENTS = 2048
+"""The most clients that follow a member, and the most that call it."""
 MIN_RESERVE = 48
 """The fewest descriptors reserved for the rest of the process. A quarter is reserved when that is more."""
 MIN_STREAMS = 8
@@ -45,6 +47,14 @@ class Capacity(NamedTuple):
     calls: int
     """The most streams of calls in each direction. They count towards ``inbound`` and ``outbound``, and are
     half of ``inbound``, so that the other half always remains for the protocol."""
+    clients: int
+    """The most clients that follow this member. As many more may call it. Each has a connection beyond
+    ``connections``, so clients never take those of members."""
+
+    @property
+    def all_connections(self) -> int:
+        """The most connections from peers and clients together."""
+        return self.connections + 2 * self.clients
 
 
 def capacity(descriptors: int | None = None) -> Capacity:
@@ -54,7 +64,9 @@ def capacity(descriptors: int | None = None) -> Capacity:
     half = max(MIN_STREAMS, (descriptors - max(MIN_RESERVE, descriptors // 4)) // 2)
     inbound = max(MIN_STREAMS, min(MAX_INBOUND, half * 4 // 5))
     connections = max(inbound + 2, min(MAX_CONNECTIONS, half))
-    return Capacity(inbound, connections, min(MAX_OUTBOUND, half), inbound // 2)
+    clients = min(MAX_CLIENTS, half // 6)
+    outbound = max(MIN_STREAMS, min(MAX_OUTBOUND, half - 2 * clients))
+    return Capacity(inbound, connections, outbound, inbound // 2, clients)
 
 
 def descriptor_limit() -> int:

@@ -8,6 +8,7 @@ from typing import Any
 
 from rapid._base.concurrency.futures import submit
 from rapid.errors import StateError, WaitTimeout
+lazy from rapid._member.runtime.clients.run import ClientRun
 lazy from rapid._member.runtime.member_run import MemberRun
 lazy from rapid._member.runtime.services.survey import survey
 lazy from rapid._member.ticks.status import ScheduleStatus
@@ -136,7 +137,7 @@ class MemberControl:
             f"the members have not agreed within {UPDATE_TIMEOUT:g} s; {advice}"
         )
 
-    async def _ask_others(self, run: MemberRun, address: Endpoint) -> dict[str, Any]:
+    async def _ask_others(self, run: MemberRun | ClientRun, address: Endpoint) -> dict[str, Any]:
         configuration = run.configuration
         observers = sorted(set(configuration.subjects(address))) if configuration is not None else []
         voters = (

@@ -87,7 +87,7 @@ async def test_a_sick_member_is_skipped_and_keeps_its_object(network):
     healthy = [True]
     (_, _), client = await start(network, "ab")
     server = await network.add(metadata={"url": "c"}, self_check=lambda: healthy[0])
-    await client.wait_for(4)
+    await client.wait_for(3)
     async with client.pool(Connection) as pool:
         kept, healthy[0] = pool[server.me], False
         await network.until(lambda: list_urls(pool) == "ab")
@@ -104,7 +104,7 @@ async def test_it_is_never_behind_the_view(network):
     _, client = await start(network)
     async with client.pool(Connection) as pool:
         await network.add(metadata={"url": "d"})
-        view = await client.wait_for(5)
+        view = await client.wait_for(4)
         assert all(one in pool for one in view.ring().members)
 
 
@@ -166,7 +166,7 @@ def test_the_pool_for_threads(monkeypatch):
         with client.pool(Session) as pool:
             kept = pool.pick()
             with create(seeds=[first.endpoint], metadata={"url": "b"}) as second:
-                client.wait_for(3, timeout=30)
+                client.wait_for(2, timeout=30)
                 gone = pool[second.me]
             assert gone.closed.wait(30)
             assert list_urls(pool) == "a"

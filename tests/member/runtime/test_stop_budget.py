@@ -41,8 +41,9 @@ class Replica:
         async with AsyncExitStack() as stack:
             member = rapid.Cluster(self.address, **{"seeds": seeds, "bootstrap_expect": 1, **self.arguments})
             self.cluster = await stack.enter_async_context(member)
+            handle = None if member.status.client else answer
             for name, kind in enumerate(self.nest):
-                context = self._shards(name) if kind == "s" else rapid.messages(member, str(name), answer)
+                context = self._shards(name) if kind == "s" else rapid.messages(member, str(name), handle)
                 self.contexts.append(await stack.enter_async_context(context))
             await self.stopping.wait()
 
@@ -315,14 +316,13 @@ def test_state_is_worth_a_wait_beyond_the_budget_for_a_late_renewal():
     virtual(main)
 
 
-def test_the_last_server_keeps_the_budget_although_no_client_confirms_its_leave():
+def test_the_last_server_keeps_the_budget_although_a_client_polls_it():
     async def main(network):
         last = await Replica(network, "mmm").start()
         client = await Replica(network, "mmm", client=True).start(last)
         client.call(last, [POLL])
         await asyncio.sleep(1)
         assert await last.stop() < 8
-        assert "the last server has left" in network.timeline()
 
     virtual(main)
 

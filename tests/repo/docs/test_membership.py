@@ -59,7 +59,7 @@ def test_the_recipes_of_the_guide_follow_a_gap():
 
     async def main(network):
         voters = [await network.add(metadata={"url": url}) for url in "abc"]
-        client = await network.add(client=True)
+        client = await network.add(votes=False, metadata={"rapid.sender": ""})
         network.spawn(client, keep_proxy_current(client, reload))
         async with client.pool(connect) as pool:
             crashed = pool[voters[1].me]

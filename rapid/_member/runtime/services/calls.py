@@ -5,11 +5,18 @@ contracts.
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
-from rapid.overlay.member import Endpoint
+from rapid._member.transport.introduction import ClientAddress
+from rapid.overlay.member import Endpoint, Member
+from rapid.views.view import View
 
-__all__ = ["Calls", "Payload"]
+__all__ = ["Calls", "Payload", "find_caller"]
 
 type Payload = bytes | memoryview
+
+
+def find_caller(view: View, sender: Endpoint) -> Member | None:
+    """Return the client or member that has sent a request; None for a member that is not in the view."""
+    return sender.member if isinstance(sender, ClientAddress) else view.member(sender)
 
 
 class Calls(Protocol):

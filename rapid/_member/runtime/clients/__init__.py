@@ -1,0 +1,17 @@
+"""Clients: processes that follow the views from outside the cluster.
+
+A member observes others, so its broken links can remove a healthy server. A client therefore is in no view
+and runs no node. It opens one stream to any member, its *server*, which sends the protocol's own messages for
+missed views: a ``Snapshot``, and then one ``Cuts`` for each view. A ``Cuts`` without a cut is a heartbeat.
+The client sends nothing but its introduction, so it cannot influence the cluster.
+
+- ``service``: the server's side.
+- ``follower``: chooses a server, and applies its messages.
+- ``run``: connects the follower to a ``Cluster``.
+"""
+
+NOT_A_MEMBER = (
+    "a client is not a member, so it {}; use votes=False (--no-vote) in place of client=True (--client)"
+)
+HEARTBEAT = 2.0
+"""Seconds after which a server confirms that a client's view is still current. Part of the wire format."""

@@ -1,0 +1,189 @@
+"""Clients over real gRPC: TLS, limits, bad input and threads."""
+
+import asyncio
+import secrets
+from contextlib import AsyncExitStack
+
+import psutil
+import pytest
+
+import rapid
+from rapid._base.grpc_import import grpc
+from rapid._member.transport import capacity, introduction
+from rapid._member.transport.streams import CALLS_METHOD, FOLLOW_METHOD
+from rapid.testing import Network
+from tests.member.transport.authority import CertificateAuthority
+from tests.support.waiting import until
+
+LOCAL = "127.0.0.1:0"
+
+
+def create(server=None, listen=LOCAL, **options):
+    role = {} if server is None else {"seeds": [server.endpoint], "client": True}
+    return rapid.Cluster(listen, **{"settings": rapid.Settings.local(), **role, **options})
+
+
+def refused(server, **options):
+    return create(server, settings=rapid.Settings.local(join_timeout=2), **options).start()
+
+
+def list_ports():
+    return {one.laddr.port for one in psutil.Process().net_connections() if one.status == "LISTEN"}
+
+
+async def echo(sender, payload):
+    return payload
+
+
+@pytest.mark.parametrize("kind", ["none", "secret", "certificates", "verify_address"])
+async def test_a_client_follows_and_calls_without_a_port(kind, tmp_path):
+    tls = rapid.TLS.from_secret(secrets.token_hex(32)) if kind == "secret" else None
+    if kind in ("certificates", "verify_address"):
+        tls = CertificateAuthority(tmp_path).tls(verify_address=kind == "verify_address")
+    async with create(tls=tls) as server, rapid.messages(server, "echo", echo):
+        ports = list_ports()
+        # the servers' own address, as a shared configuration would give it
+        async with (
+            create(server, server.endpoint, tls=tls) as client,
+            rapid.messages(client, "echo") as peers,
+        ):
+            assert list_ports() == ports
+            assert await peers.call(server.me, b"request") == b"request"
+            view = await server.update(set={"a": "b"})
+            assert (
+                await client.wait_for(predicate=lambda one: one.version == view.version, timeout=10) == view
+            )
+            assert (server.status.clients, client.status.client, view.size) == (1, True, 1)
+        await until(lambda: not server.status.clients)
+
+
+@pytest.mark.parametrize(("kind", "cause"), [("other secret", "secret"), ("no secret", "TLS")])
+async def test_a_stranger_gets_no_view(kind, cause):
+    async with create(tls=rapid.TLS.from_secret(secrets.token_hex(32))) as server:
+        tls = rapid.TLS.from_secret(secrets.token_hex(32)) if kind == "other secret" else None
+        with pytest.raises(rapid.JoinError, match=cause):
+            await refused(server, tls=tls)
+
+
+async def test_verify_address_refuses_a_client_that_claims_another_host(tmp_path):
+    tls = CertificateAuthority(tmp_path).tls(verify_address=True)
+    async with create(tls=tls) as server:
+        with pytest.raises(rapid.JoinError, match="and not the sender, other.example"):
+            await refused(server, tls=tls, advertise="other.example:0")
+
+
+async def test_a_view_larger_than_a_frame_arrives_whole():
+    async with AsyncExitStack() as stack:
+        server = await stack.enter_async_context(create())
+        early = await stack.enter_async_context(create(server))
+        members = [create(seeds=[server.endpoint], metadata={"n": str(n) * 15_000}) for n in range(6)]
+        await asyncio.gather(*map(stack.enter_async_context, members))
+        await server.wait_for(7, timeout=30)
+        late = await stack.enter_async_context(create(server))
+        await until(lambda: early.view == late.view == server.view)
+
+
+async def test_clients_at_their_limit_leave_members_all_of_their_calls_and_connections(monkeypatch):
+    monkeypatch.setattr(capacity, "descriptor_limit", lambda: 72)
+    limits, release, running = capacity.capacity(), asyncio.Event(), []
+
+    async def wait(sender, payload):
+        running.append(sender)
+        await release.wait()
+
+    async with AsyncExitStack() as stack:
+        server = await stack.enter_async_context(create())
+        await stack.enter_async_context(rapid.messages(server, "wait", wait))
+        callers = [await stack.enter_async_context(create(server)) for _ in range(limits.clients)]
+        with pytest.raises(rapid.JoinError, match=f"its limit of {limits.clients} clients"):
+            await refused(server)
+        for _ in range(limits.calls):
+            member = create(seeds=[server.endpoint], votes=False)
+            callers.append(await stack.enter_async_context(member))
+        calls = []
+        for caller in callers:
+            peers = await stack.enter_async_context(rapid.messages(caller, "wait"))
+            calls.append(asyncio.create_task(peers.call(server.me, b"", None)))
+            await until(lambda: len(running) == len(calls) or calls[-1].done())
+        release.set()
+        assert await asyncio.gather(*calls) == [b""] * (limits.clients + limits.calls)
+
+
+async def test_a_client_that_reads_nothing_delays_nobody_and_then_skips_to_the_newest_view():
+    async with create() as server, create(server) as client:
+        small_window = [("grpc.http2.bdp_probe", 0)]
+        async with grpc.aio.insecure_channel(str(server.endpoint), small_window) as channel:
+            call = channel.stream_stream(FOLLOW_METHOD)(
+                metadata=[introduction.introduce(server.me, "", "", 0)]
+            )
+            await call.initial_metadata()
+            for number in range(300):
+                view = await server.update(set={"n": f"{number:015000}"})
+            await until(lambda: client.view == view)
+            received = 0
+            while b"0000299" not in (frame := await call.read()):
+                received += len(frame)
+            assert received < 100 * 15_000
+
+
+@pytest.mark.parametrize("method", [FOLLOW_METHOD, CALLS_METHOD])
+@pytest.mark.parametrize(
+    "text",
+    [
+        b"",
+        b"\xff",
+        b"{}",
+        b"[" * 5000,
+        b'["x", "00", {}, "", "", 0]',
+        b'["a:0", "zz", {}, "", "", 0]',
+        b'["a:0", "%s", {"a": 1}, "", "", 0]' % (b"00" * 16),
+        b'["a:0", "%s", {"a": "\\ud800"}, "", "", 0]' % (b"00" * 16),
+    ],
+    ids=range(8),
+)
+async def test_a_malformed_introduction_is_refused(method, text):
+    async with create() as server, rapid.messages(server, "echo", echo):
+        async with grpc.aio.insecure_channel(str(server.endpoint)) as channel:
+            call = channel.stream_stream(method)(metadata=[(introduction.KEY, text)])
+            assert await call.code() is grpc.StatusCode.INVALID_ARGUMENT
+        assert server.status.is_ready
+
+
+async def test_a_client_finds_its_servers_in_a_directory_without_registering(tmp_path):
+    seeds = rapid.discovery.directory(tmp_path)
+    async with create(seeds=seeds, cluster_name="shop") as server:
+        files = set(tmp_path.iterdir())
+        async with create(seeds=seeds, cluster_name="shop", client=True) as client:
+            assert client.view == server.view
+            assert set(tmp_path.iterdir()) == files
+
+
+def test_a_blocking_client_follows_and_calls():
+    blocking, joined = rapid.blocking, []
+    with (
+        blocking.Cluster(LOCAL) as server,
+        blocking.messages(server, "echo", lambda sender, payload: payload),
+        blocking.shards(server, 4, handle=lambda shard, payload, token: payload, name="s"),
+        blocking.Cluster("0.0.0.0:0", seeds=[server.endpoint], client=True) as client,
+        blocking.messages(client, "echo") as peers,
+        blocking.shards(client, 4, name="s") as shards,
+    ):
+        client.watch(joined=joined.append)
+        assert next(client.views()).endpoints == (server.endpoint,)
+        assert peers.call(server.endpoint, b"member") == b"member"
+        assert shards.call(1, b"shard") == b"shard"
+        with pytest.raises(rapid.StateError, match="votes=False"), blocking.locks(client):
+            pass
+        with pytest.raises(rapid.StateError, match="votes=False"):
+            peers.publish(b"")
+    assert [one.endpoint for one in joined] == [server.endpoint]
+
+
+async def test_the_in_process_network_runs_crashes_and_restarts_clients():
+    async with Network() as network:
+        server, address = await network.add(), network.address()
+        await network.crash(await network.add(address, client=True))
+        await network.until(lambda: not server.status.clients)
+        clients = await network.add(address, client=True), *await network.start(2, client=True)
+        await network.add()
+        await network.until(lambda: all(one.view.size == 2 for one in clients))
