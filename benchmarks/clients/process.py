@@ -57,11 +57,10 @@ async def follow() -> None:
 
 
 async def visit() -> None:
-    async with (
-        rapid.Cluster.from_environment(client=True) as cluster,
-        rapid.shards(cluster, 12, name="shards") as shards,
-    ):
-        await shards.call(7, b"request")
+    async with rapid.Cluster.from_environment(client=True) as cluster:
+        shards: rapid.shards[int] = rapid.shards(cluster, 12, name="shards")
+        async with shards:
+            await shards.call(7, b"request")
     tell("visit")
 
 

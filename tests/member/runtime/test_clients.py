@@ -2,6 +2,8 @@
 
 import asyncio
 import secrets
+import signal
+import sys
 from contextlib import AsyncExitStack
 
 import psutil
@@ -13,6 +15,7 @@ from rapid._member.transport import capacity, introduction
 from rapid._member.transport.streams import CALLS_METHOD, FOLLOW_METHOD
 from rapid.testing import Network
 from tests.member.transport.authority import CertificateAuthority
+from tests.support.processes import started_on_loop
 from tests.support.waiting import until
 
 LOCAL = "127.0.0.1:0"
@@ -187,3 +190,25 @@ async def test_the_in_process_network_runs_crashes_and_restarts_clients():
         clients = await network.add(address, client=True), *await network.start(2, client=True)
         await network.add()
         await network.until(lambda: all(one.view.size == 2 for one in clients))
+
+
+BLOCKING_CLIENT = """
+import sys, threading, rapid
+with rapid.blocking.Cluster("127.0.0.1:0", seeds=sys.argv[-1:], client=True):
+    threading.Event().wait()
+"""
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(
+    ("program", "status"),
+    [(["-m", "rapid", "agent", "--client", "--seed"], 0), (["-c", BLOCKING_CLIENT], -signal.SIGTERM)],
+    ids=["agent", "blocking"],
+)
+async def test_the_process_of_a_client_ends_at_sigterm(program, status):
+    async with create() as server, started_on_loop(sys.executable, *program, str(server.endpoint)) as client:
+        await until(lambda: server.status.clients)
+        client.terminate()
+        assert await client.wait() == status
+        await until(lambda: not server.status.clients)
+        assert server.view.version == 1
