@@ -100,8 +100,7 @@ def test_an_overridden_secret_is_not_read(export, tmp_path):
 
 def test_every_argument_can_be_overridden_with_its_type():
     parameters = inspect.signature(rapid.Cluster).parameters
-    types = {name: hint.__forward_arg__ for name, hint in Overrides.__annotations__.items()}
-    assert types == {name: parameter.annotation for name, parameter in parameters.items()}
+    assert Overrides.__annotations__ == {name: parameter.annotation for name, parameter in parameters.items()}
 
 
 def test_it_loads_nothing_of_the_agent_and_only_when_called(export):

@@ -13,6 +13,7 @@ from rapid._features.locking import claims, grantor, route, service, table
 from rapid._features.locking.offer import LockOffer
 from rapid._features.work.guard import Guard
 from rapid._features.work.supervisor import Supervisor
+from rapid._member.runtime import member_run
 from rapid._member.runtime.services import relay, services_of
 from rapid.protocol.membership import Membership
 from rapid.testing import VirtualNetwork
@@ -335,7 +336,7 @@ async def a_member_without_a_lease_gives_a_request_up(stage, patch):
 
 
 async def a_relay_runs_an_earlier_release(stage, patch):
-    for module in (relay, service):
+    for module in (member_run, service):
         patch.setattr(module, "serve_relay", lambda client: None)
     first, a, b, *_ = await stage.start(5)
     holder, waiter = await stage.acquire(b), stage.request(a)

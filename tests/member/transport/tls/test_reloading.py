@@ -10,6 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid import TLS, Endpoint
+from rapid._member.transport import streams
 from rapid._member.transport.tls import credentials
 from rapid._member.transport.tls.credentials import REFUSED
 from tests.member.transport.authority import CertificateAuthority, replace
@@ -51,7 +52,7 @@ async def test_a_new_certificate_serves_new_connections(
         seen.append(names := client_names(context))
         return names
 
-    monkeypatch.setattr(credentials, "client_names", watched)
+    monkeypatch.setattr(streams, "client_names", watched)
     files = authority.issue("b", ("127.0.0.1", "old.example"))
     async with (
         peer(tls=authority.tls("a", verify_address=True)) as a,

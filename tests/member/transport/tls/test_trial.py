@@ -37,7 +37,7 @@ def load():
 def trials(monkeypatch):
     """Forget earlier answers, as a new process would, and record each trial."""
     monkeypatch.setattr(certificates, "_answers", {})
-    monkeypatch.setattr(trial, "ask_grpc", spy := Mock(wraps=trial.ask_grpc))
+    monkeypatch.setattr(certificates, "ask_grpc", spy := Mock(wraps=trial.ask_grpc))
     return spy
 
 
