@@ -44,7 +44,6 @@ UNUSED = (
     "rapid._member.transport.tls.credentials",
     "rapid._member.runtime.health_checks",
     "rapid.overlay.expander",
-    "json",
     "decimal",
     "ctypes",
     "dns",
@@ -62,7 +61,7 @@ UNUSED = (
     "importlib.resources",
 )
 """What a plain member does without: TLS, an application's health check, leading, the simulation and so on."""
-OF_THE_AGENT = {"rapid.cli", "argparse", "json"}
+OF_THE_AGENT = {"rapid.cli", "argparse"}
 ADMIN = (
     "starlette",
     "uvicorn",
