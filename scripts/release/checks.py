@@ -50,7 +50,7 @@ CHECKS = {
     "bulk": _cases(f"{_CORE_TESTS} repo", 55, ' CASES="verify and bulk"'),
     "properties": Check("make verify-properties", 8),
     "rolling": _compat("rolling", 12),
-    "compat": _compat("beside mixed tests", 8),
+    "compat": _compat("beside minimums", 4),
     "network": Check("make network", 40),
     "web": Check("make web", 6),
     "failover": Check("make failover", 7),

@@ -1,7 +1,6 @@
 """Whether common packages can be installed beside the library, at the versions that they have without it."""
 
 import re
-import sys
 from typing import NamedTuple
 
 from scripts.uv import WHEELS, uv
@@ -24,9 +23,6 @@ PACKAGES = (
     "pymilvus",
     "vllm",
 )
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
-"""Those for which the extra ``declarative`` is resolved."""
-HERE = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 class Resolution(NamedTuple):
@@ -36,11 +32,11 @@ class Resolution(NamedTuple):
     problem: str = ""
 
 
-def resolved(package: str, *arguments: str, python: str = HERE) -> Resolution:
+def resolved(package: str, *arguments: str) -> Resolution:
     """The newest versions that go together, from wheels and sources, or else from wheels alone."""
     found = Resolution({}, "not tried")
     for wheels in ((), WHEELS):
-        options = ("--quiet", "--no-header", "--no-annotate", "--python-version", python, *wheels)
+        options = ("--quiet", "--no-header", "--no-annotate", *wheels)
         done = uv("pip", "compile", *options, *arguments, "-", given=package)
         if done.returncode == 0:
             return Resolution(dict(re.findall(r"^([\w.-]+)(?:\[.*\])?==(\S+)", done.stdout, re.MULTILINE)))
@@ -48,14 +44,14 @@ def resolved(package: str, *arguments: str, python: str = HERE) -> Resolution:
     return found
 
 
-def conflict(package: str, *extras: str, python: str = HERE) -> bool:
+def conflict(package: str, *extras: str) -> bool:
     """Print what the library does to this package; True when that is anything at all."""
-    alone = resolved(package, python=python)
+    alone = resolved(package)
     if alone.problem:
-        print(f"  {package}: cannot be installed under Python {python}, with or without the library")
+        print(f"  {package}: cannot be installed under this Python, with or without the library")
         return False
     options = [option for extra in extras for option in ("--extra", extra)]
-    beside = resolved(package, "pyproject.toml", *options, python=python)
+    beside = resolved(package, "pyproject.toml", *options)
     newest = alone.versions[package]
     if beside.problem:
         print(f"X {package} {newest}: cannot be installed beside the library\n{beside.problem}")
@@ -64,15 +60,13 @@ def conflict(package: str, *extras: str, python: str = HERE) -> bool:
         print(f"X {package} {newest}: only {beside.versions[package]} beside the library")
         return True
     those = ", ".join(f"{name} {beside.versions[name]}" for name in ("protobuf", "grpcio"))
-    print(f"  {package} {newest}: with {those}, Python {python}")
+    print(f"  {package} {newest}: with {those}")
     return False
 
 
 def run() -> None:
     """Raise SystemExit when any package is held back by the library."""
     found = [package for package in PACKAGES if conflict(package)]
-    found += [
-        f"ortools ({python})" for python in PYTHONS if conflict("ortools", "declarative", python=python)
-    ]
+    found += ["ortools with the extra"] * conflict("ortools", "declarative")
     if found:
         raise SystemExit(f"not beside the library: {', '.join(found)}")

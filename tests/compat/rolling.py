@@ -22,7 +22,7 @@ WITHIN = 90.0
 """Seconds to wait for each step."""
 
 
-def run(*, brief):
+def run(*, brief, old_python=None):
     """Raise SystemExit unless the cluster and its work survive each upgrade, and the roll-back."""
     old = unpack(COMMITS[LAST])
     kinds = (ProtectedUpgrade,) if brief else (ExclusiveUpgrade, ProtectedUpgrade, RoundTrip)
@@ -31,7 +31,7 @@ def run(*, brief):
         folder = BUILD / f"rolling-{kind.__name__}-{state}-state"
         shutil.rmtree(folder, ignore_errors=True)
         with Workers(folder) as workers:
-            outcome = kind(workers, old, ROOT, durable).run(brief=brief)
+            outcome = kind(workers, old, ROOT, durable, old_python).run(brief=brief)
         print(f"upgraded from {LAST} {state} state files: {outcome}", flush=True)
 
 
@@ -40,9 +40,10 @@ class Upgrade:
 
     program = None
 
-    def __init__(self, workers, old, new, durable):
+    def __init__(self, workers, old, new, durable, old_python=None):
         self._workers = workers
         self._sources = {"old": old, "new": new}
+        self._pythons = {"old": old_python or sys.executable, "new": sys.executable}
         self._durable = durable
         self._addresses = []
         self._versions = {}
@@ -77,7 +78,10 @@ class Upgrade:
         options["bootstrap_expect"] = 1  # the members start one by one
         if self._durable:
             options["state"] = str(workers.folder / f"state-{host}.sqlite")
-        name = workers.start(host, options | self._more_options(), source, program=self.program)
+        # each release runs its own copy of the program, which follows its manual and suits its Python
+        program = source / Path(self.program).relative_to(ROOT)
+        python, options = self._pythons[version], options | self._more_options()
+        name = workers.start(host, options, source, lambda _, *arguments: (python, *arguments), program)
         self._versions[name] = version
         self._wait(f"the port of {name}", lambda: (name, "bound") in workers.log.newest)
         bound = workers.log.newest[name, "bound"]

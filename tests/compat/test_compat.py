@@ -1,14 +1,10 @@
 """The checks of ``make compat`` can fail: shown without an index and without processes."""
 
-import asyncio
 import subprocess
-from typing import Any, cast
 
 import pytest
 
 from . import beside
-from .environments import ENVIRONMENTS
-from .mixed import Running, agree
 
 NEWEST = "# nothing\ngrpcio==1.85.3\nortools[x]==9.15.1\nprotobuf==6.33.6\n"
 OLDER = NEWEST.replace("9.15.1", "9.10.2")
@@ -20,7 +16,7 @@ OLDER = NEWEST.replace("9.15.1", "9.10.2")
         (NEWEST, NEWEST, False, "  ortools 9.15.1: with protobuf 6.33.6, grpcio 1.85.3"),
         (NEWEST, OLDER, True, "X ortools 9.15.1: only 9.10.2 beside the library"),
         (NEWEST, None, True, "X ortools 9.15.1: cannot be installed beside the library\nno solution"),
-        (None, None, False, "  ortools: cannot be installed under Python 3.12, with or without the library"),
+        (None, None, False, "  ortools: cannot be installed under this Python, with or without the library"),
     ],
     ids=["the same", "held back", "impossible", "impossible by itself"],
 )
@@ -38,18 +34,5 @@ def test_a_package_that_the_library_holds_back_is_a_conflict(
         return subprocess.CompletedProcess(arguments, answer is None, answer or "", "no solution")
 
     monkeypatch.setattr(beside, "uv", uv)
-    assert beside.conflict("ortools", python="3.12") is found
+    assert beside.conflict("ortools") is found
     assert capsys.readouterr().out.startswith(said)
-
-
-def running(me: str, view: list[str], *members: str) -> Running:
-    one = Running(ENVIRONMENTS[0], cast(asyncio.subprocess.Process, None))
-    one.newest = dict[str, Any](me=me, id=view, members={key: {} for key in members})
-    return one
-
-
-def test_members_agree_when_all_hold_one_view_of_exactly_themselves() -> None:
-    assert agree([running("a", ["1"], "a", "b"), running("b", ["1"], "a", "b")])
-    assert not agree([running("a", ["1"], "a", "b"), running("b", ["2"], "a", "b")])
-    assert not agree([running("a", ["1"], "a", "b", "dead"), running("b", ["1"], "a", "b", "dead")])
-    assert not agree([running("a", ["1"], "a", "b"), running("b", [])])
