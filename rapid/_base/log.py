@@ -160,8 +160,7 @@ def _uses_structlog() -> bool:
 def _is_enabled_in_structlog(level: int) -> bool:
     """Return whether structlog may log this level.
 
-    Only a filtering logger of structlog 25.1 or later can tell. Other loggers filter later, on the log's
-    thread.
+    Only a filtering logger can tell. Other loggers filter later, on the log's thread.
     """
     if level == logging.DEBUG < LOGGER.level:  # structlog passes all levels by default
         return False

@@ -5,7 +5,6 @@ every expression that depends on one row only.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from types import MappingProxyType
 from typing import Any
 
 from sqlglot import exp
@@ -39,7 +38,7 @@ def select(
     queries: Sequence[Query],
     items: Iterable[str],
     conditions: Iterable[exp.Expr],
-    instead: Mapping[tuple[str, str], str] = MappingProxyType({}),
+    instead: Mapping[tuple[str, str], str] = frozendict(),
     absent: str | None = None,
 ) -> str:
     """Return SQL for every row that the joined queries can produce, whichever values the solver chooses.

@@ -13,7 +13,6 @@ from rapid.overlay.member import Endpoint, Member, NodeId
 
 UP, DOWN, LEAVING, WITHDRAWN = Status.UP, Status.DOWN, Status.LEAVING, Status.WITHDRAWN
 UPDATED, UNREACHABLE = Status.UPDATED, Status.UNREACHABLE
-"""Aliases, because an access through the enum class takes a call before Python 3.12."""
 type Process = tuple[Endpoint, NodeId]
 """The key of a subject's reports. An update has its digest in place of the node id, because the same process
 may also be reported as failed."""

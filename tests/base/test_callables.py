@@ -3,7 +3,6 @@
 import asyncio
 import functools
 import os
-import sys
 import threading
 import time
 from collections import deque
@@ -124,7 +123,6 @@ def test_a_slip_in_a_function_for_an_integration_is_refused_at_once():
         assert_refused("key", lambda f: asgi.ShardMiddleware(is_async, key=f), function)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier versions evaluate annotations at once")
 def test_an_annotation_may_name_what_only_type_checkers_import():
     async def check(member: OnlyForTypeCheckers):  # noqa: F821 - that is the case
         return True

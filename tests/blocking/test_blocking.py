@@ -378,7 +378,7 @@ def test_each_forked_worker_can_start_a_member_of_its_own() -> None:
 
 @pytest.mark.slow
 def test_after_a_fork_every_call_of_an_inherited_member_raises() -> None:
-    # a fork of a process with threads is warned of by newer Pythons, and is what this is about
+    # Python warns of a fork of a process with threads, which is what this is about
     done = run_python("-W", "ignore::DeprecationWarning", "-c", FORK, timeout=40, check=False)
     assert done.stdout.split("\n") == [
         "start",

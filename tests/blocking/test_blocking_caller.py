@@ -79,7 +79,7 @@ import atexit, threading
 from rapid import blocking
 
 def refuse(thread):
-    raise RuntimeError("can't create new thread at interpreter shutdown")  # as Python 3.12 does
+    raise RuntimeError("can't create new thread at interpreter shutdown")  # as Python does
 
 cluster = blocking.Cluster({ANY!r})
 cluster.start()

@@ -1,7 +1,6 @@
 """The placement of each view is written once, with the token of the newest leader."""
 
 import sqlite3
-import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -235,7 +234,6 @@ def test_where_things_were_is_known_whatever_happens_to_those_who_refer_to_a_mem
     assert {(move.before, move.after) for move in plan.moves} == {("10.0.0.1:1", "10.0.0.1:2")}
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="sqlite3 has no autocommit there")
 def test_a_connection_with_autocommit_is_committed(request) -> None:
     options: dict[str, Any] = {"autocommit": True}
     db = sqlite3.connect(":memory:", **options)

@@ -20,7 +20,6 @@ import rapid
 from rapid.integrations.grpc_channel import FollowingChannel
 from tests.support.ports import free_port
 from tests.support.processes import run_command, started_on_loop
-from tests.support.requirements import require
 from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL
@@ -43,7 +42,6 @@ PINGS = [
 def generated(tmp_path_factory):
     folder = tmp_path_factory.mktemp("generated")
     outputs = f"--python_out={folder}", f"--grpc_python_out={folder}"
-    require("grpc_tools")
     # in a process of its own, because its copy of protobuf collides with that of OR-tools
     run_command(sys.executable, "-m", "grpc_tools.protoc", f"-I{HERE}", *outputs, "echo.proto")
     with pytest.MonkeyPatch.context() as patch:

@@ -12,18 +12,15 @@ from pathlib import Path
 
 import pytest
 
+from examples.placement.member import described, working
+from examples.placement.tables import connect, create, placement
 from rapid import Cluster, Endpoint, FencingToken, Member, NodeId, View
+from rapid.declarative import Move, Placed, Plan
 from tests.repo.docs.programs import defined_by
 from tests.support.processes import started_on_loop
 from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, ROOT
-
-pytest.importorskip("ortools", reason="no OR-tools, which has no wheel for Python 3.15")
-
-from examples.placement.member import described, working
-from examples.placement.tables import connect, create, placement
-from rapid.declarative import Move, Placed, Plan
 
 CLUSTER = "c" * 32
 SHARDS = [(f"{tenant}{number}", 5) for tenant in "ab" for number in range(4)]

@@ -3,8 +3,6 @@
 import ast
 from pathlib import Path
 
-import pytest
-
 from rapid.proto import rapid_pb2
 from rapid.proto.descriptor import FILE
 from scripts.proto import ROOT, compiled, generated
@@ -13,14 +11,12 @@ TYPES = ROOT / "rapid" / "proto" / "rapid_pb2.pyi"
 
 
 def test_the_generated_files_are_up_to_date(tmp_path: Path) -> None:
-    pytest.importorskip("grpc_tools", reason="no grpcio-tools, which has no wheel for Python 3.15")
     for name, text in generated(tmp_path).items():
         committed = ROOT / "rapid" / "proto" / name
         assert text == committed.read_text(encoding="utf-8"), f"{committed} is stale: run make proto"
 
 
 def test_the_descriptor_equals_the_compiled_definition(tmp_path: Path) -> None:
-    pytest.importorskip("grpc_tools", reason="no grpcio-tools, which has no wheel for Python 3.15")
     assert compiled(tmp_path).SerializeToString() == FILE
     assert rapid_pb2.DESCRIPTOR.serialized_pb == FILE
 

@@ -5,16 +5,16 @@ import pytest
 from .processes import ROOT, run_python
 
 FILES = {
-    "test_import.py": "import absent.part",
+    "test_import.py": "import uvloop",
     "test_calls.py": """
 import pytest
 
 @pytest.fixture
 def made():
-    import absent
+    import uvloop
 
 def test_fixture(made): pass
-def test_call(): import absent
+def test_call(): import uvloop
 def test_other(): import forgotten
 
 @pytest.mark.linux
@@ -25,8 +25,8 @@ PROGRAM = """
 import sys, pytest
 from tests.support import requirements
 
-requirements.WHEELS_END |= {"absent": (3, 11), "forgotten": (3, 99)}
-requirements.name_system = lambda: "macOS"
+sys.modules["uvloop"] = None
+requirements.name_system = lambda: "Windows"
 pytest.main(["-rsf", "-c", "/dev/null", "--rootdir", sys.argv[1], sys.argv[1]], [requirements])
 """
 
@@ -37,6 +37,6 @@ def test_only_the_known_absences_skip(tmp_path, monkeypatch: pytest.MonkeyPatch)
         (tmp_path / name).write_text(text)
     output = run_python("-c", PROGRAM, tmp_path, cwd=ROOT).stdout
     assert "1 failed, 4 skipped" in output
-    assert "absent has no wheel for Python 3." in output
+    assert "no wheel for Windows" in output
     assert "needs Linux" in output
     assert "::test_other" in output

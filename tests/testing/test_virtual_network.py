@@ -409,8 +409,7 @@ def test_a_seed_decides_the_order_of_sets_of_tasks_and_the_module_random() -> No
     assert random.getstate() == state
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks came with Python 3.12")
-@virtual(eager=sys.version_info >= (3, 12))
+@virtual(eager=True)
 async def test_eager_tasks_start_at_once_unless_their_process_is_suspended(network) -> None:
     a, b, _ = await network.start(3)
     network.suspend(b)

@@ -1,8 +1,8 @@
 """Calls the application's functions: callbacks, handlers, checks and providers.
 
-An application's function can cancel the task that runs it, and before Python 3.13 a failed ``TaskGroup``
-leaves that task marked as cancelled. So neither a ``CancelledError`` nor ``cancelling()`` on that task means
-that the library should stop. A caller checks its own state instead, or a task that runs no application code.
+An application's function can cancel the task that runs it. So neither a ``CancelledError`` nor
+``cancelling()`` on that task means that the library should stop. A caller checks its own state instead, or a
+task that runs no application code.
 """
 
 import asyncio

@@ -57,7 +57,7 @@ class Watch:
     requests: int = 0
     """The last known value of ``task.cancelling()``. A higher one reveals an unseen ``cancel()``."""
     stale_requests: int = 0
-    """Cancellation requests that the task no longer handles. Before 3.13, a failed TaskGroup leaves one."""
+    """Cancellation requests that the task has swallowed without calling ``uncancel()``."""
     is_clean_up: bool = False
     """Whether clean-up code has created the task, as with ``asyncio.shield()``."""
     handled_before: BaseException | None = None

@@ -1,7 +1,5 @@
 """Network namespaces of Linux: making one, running programs in it, and moving this process to one."""
 
-import ctypes
-import os
 import socket
 import struct
 import sys
@@ -9,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-_CLONE_NEWUSER = 0x10000000
-_CLONE_NEWNET = 0x40000000
+from rapid._base.system.unix import os
+
 _SIOCSIFFLAGS = 0x8914
 _IFF_UP = 0x1
 _CURRENT = "/proc/thread-self/ns/net"
@@ -30,11 +28,11 @@ class Namespace:
 
     def __init__(self) -> None:
         with open(_CURRENT) as own:
-            _unshare(_CLONE_NEWNET)
+            os.unshare(os.CLONE_NEWNET)
             try:
                 self._file = open(_CURRENT)  # noqa: SIM115 - close() closes it
             finally:
-                _enter(own.fileno())
+                os.setns(own.fileno())
 
     @property
     def path(self) -> str:
@@ -49,11 +47,11 @@ class Namespace:
     def entered(self) -> Iterator[None]:
         """Move this thread into the namespace, to open sockets there. Do not await inside the block."""
         with open(_CURRENT) as own:
-            _enter(self._file.fileno())
+            os.setns(self._file.fileno())
             try:
                 yield
             finally:
-                _enter(own.fileno())
+                os.setns(own.fileno())
 
     def close(self) -> None:
         """Release the namespace."""
@@ -93,7 +91,7 @@ def _leave() -> None:
 
     user, group = os.geteuid(), os.getegid()
     is_root = user == 0
-    _unshare(_CLONE_NEWNET if is_root else _CLONE_NEWNET | _CLONE_NEWUSER)
+    os.unshare(os.CLONE_NEWNET if is_root else os.CLONE_NEWNET | os.CLONE_NEWUSER)
     if not is_root:
         # the new namespace keeps the ids of user and group
         Path("/proc/self/setgroups").write_text("deny")
@@ -101,19 +99,3 @@ def _leave() -> None:
         Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
         fcntl.ioctl(any_socket, _SIOCSIFFLAGS, struct.pack("16sh14x", b"lo", _IFF_UP))
-
-
-# os.unshare and os.setns exist from Python 3.12 on
-def _unshare(flags: int) -> None:
-    if ctypes.CDLL(None, use_errno=True).unshare(flags) != 0:
-        raise _error("cannot create a network namespace")
-
-
-def _enter(descriptor: int) -> None:
-    if ctypes.CDLL(None, use_errno=True).setns(descriptor, _CLONE_NEWNET) != 0:
-        raise _error("cannot enter a network namespace")
-
-
-def _error(what: str) -> OSError:
-    number = ctypes.get_errno()
-    return OSError(number, f"{what}: {os.strerror(number)}")

@@ -80,7 +80,7 @@ def _differ(mine: list[str] | str, theirs: object) -> bool:
 
 
 def _list_routes(routes: Iterable[Any], prefix: str) -> Iterator[tuple[str, Any]]:
-    # newer releases of FastAPI keep included routers nested
+    # FastAPI keeps included routers nested
     for route in getattr(sys.modules.get("fastapi.routing"), "iter_route_contexts", iter)(routes):
         path = prefix + (getattr(route, "path", None) or "")
         if (endpoint := getattr(route, "endpoint", None)) is not None:

@@ -202,7 +202,7 @@ def _name_span(scope: Scope, route: str | None) -> str:
 
 def find_route(routes: Iterable[Any], scope: Scope) -> str | None:
     """Return the path template of the Starlette or FastAPI route that matches a request, or None."""
-    # newer releases of FastAPI keep included routers nested
+    # FastAPI keeps included routers nested
     for route in getattr(sys.modules.get("fastapi.routing"), "iter_route_contexts", iter)(routes):
         if not hasattr(route, "path_regex") and not hasattr(route, "host_regex"):
             continue  # of another framework

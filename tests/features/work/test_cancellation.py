@@ -22,10 +22,7 @@ from tests.virtual.worlds.bodies import wait_for_of_3_11
 
 from .counters import forever
 
-EAGER = [
-    False,
-    pytest.param(True, marks=pytest.mark.skipif(sys.version_info < (3, 12), reason="3.12 has it")),
-]
+EAGER = [False, True]
 
 
 # the kinds of work; each runs `body()` under a lease, and again when it has a new one

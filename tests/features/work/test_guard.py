@@ -1,7 +1,6 @@
 """The tasks of exclusive work take no step without a lease, and the rest of the program is left alone."""
 
 import asyncio
-import sys
 from contextlib import suppress
 
 import anyio
@@ -11,8 +10,6 @@ import rapid
 from rapid.testing import virtual
 
 from .counters import Held, forever
-
-needs_eager = pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks came with Python 3.12")
 
 
 async def in_group(child):
@@ -81,7 +78,7 @@ async def suspend_past_the_lease(network, run, **options):
 STRUCTURES = [in_group, in_nested_groups, gathered, with_wait_for, cancelled_by_hand, in_anyio]
 
 
-@pytest.mark.parametrize("eager", [False, pytest.param(True, marks=needs_eager)])
+@pytest.mark.parametrize("eager", [False, True])
 @pytest.mark.parametrize(
     ("structure", "wait"),
     [(structure, wait) for structure in STRUCTURES for wait in (sleep, time_out)]
@@ -186,8 +183,8 @@ def wrapping_factory(loop, coro, **options):
     [
         None,
         lambda loop, coro, **options: asyncio.Task(coro, loop=loop, **options),
-        pytest.param(getattr(asyncio, "eager_task_factory", None), marks=needs_eager),
-        pytest.param(wrapping_factory, marks=needs_eager),
+        asyncio.eager_task_factory,
+        wrapping_factory,
     ],
 )
 async def test_work_runs_under_any_task_factory_and_leaves_it_in_place(factory):

@@ -1,7 +1,6 @@
 """A blocking function is called on a thread, and learns there when it has to end."""
 
 import asyncio
-import sys
 import threading
 from math import inf
 
@@ -106,7 +105,6 @@ def test_what_cannot_be_called_is_refused() -> None:
         OnThread("run", 3, WHAT)  # type: ignore[arg-type]  # on purpose
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier releases evaluate annotations at once")
 def test_an_annotation_may_name_a_class_that_only_type_checkers_import():
     def run(token: OnlyForTypeCheckers, stop): ...  # noqa: F821 - that is the case
 

@@ -1,4 +1,4 @@
-"""What the options of gRPC do on the wire. ``make compat`` repeats this with the oldest grpcio.
+"""What the options of gRPC do on the wire.
 
 test_limits.py and test_transport.py cover the limits on sizes, streams and connections, and the timeouts for
 handshakes and unused connections.

@@ -1,6 +1,5 @@
 """A program: imports every module of the library, and prints how many there are."""
 
-import sys
 from importlib import import_module
 from pkgutil import walk_packages
 
@@ -21,9 +20,5 @@ if __name__ == "__main__":
     names = [module.name for module in walk_packages(rapid.__path__, "rapid.", onerror=failed)]
     for name in names:
         if name not in (NEEDS_NUMPY, NEEDS_TORCH):
-            try:
-                import_module(name)
-            except ModuleNotFoundError as error:
-                if not (error.name == "ortools" and sys.version_info >= (3, 15)):  # it has no wheel there
-                    raise
+            import_module(name)
     print(len(names))

@@ -9,8 +9,6 @@ from typing import Any
 
 import pytest
 
-from tests.support.requirements import require
-
 from . import contexts
 from .blocks import PAGES, ROOT, Block, python
 from .page_runner import ENGINES, PageRunner
@@ -30,8 +28,6 @@ async def test_the_code_blocks_of_a_page_run(page: Path, tmp_path: Path) -> None
 
 async def run_page(page: str, programs: list[Block], contexts: Any, folder: Path) -> None:
     """Run the blocks of a page in this folder, each in the context that it names."""
-    if page.endswith("/placement.md"):
-        require("ortools")
     bench, connect = PageRunner(Path(page), folder), sqlite3.connect
     with pytest.MonkeyPatch.context() as patch, ExitStack() as databases:
         # the programs leave their databases to the end of the process

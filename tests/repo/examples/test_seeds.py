@@ -9,7 +9,6 @@ import pytest
 
 import rapid
 from rapid.testing import VirtualNetwork
-from tests.support.requirements import require
 
 PROGRAMS = {
     "scraper": lambda example, listen, seeds: example.main("targets", listen, *seeds),
@@ -24,8 +23,6 @@ class Created(Exception):
 
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_seed_that_starts_behind_a_partition_waits_for_the_others(name, monkeypatch):
-    if name.startswith("placement"):
-        require("ortools")
     monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
     example, create, members = import_module(f"examples.{name}"), rapid.Cluster, {}
 

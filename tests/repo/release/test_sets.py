@@ -15,7 +15,6 @@ import pytest
 from scripts.release.checks import CHECKS
 from tests.support.parts import names_of
 from tests.support.processes import ROOT, run_command, run_python
-from tests.support.requirements import require
 
 PYTEST = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["tool"]["pytest"]["ini_options"]
 # the outer make must not pass its variables on
@@ -77,7 +76,6 @@ def commands():
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_every_case_belongs_to_a_set(commands, tmp_path):
-    require("ortools")  # without it, files are skipped that other interpreters run
     run_python("-m", "pytest", "--collect-only", "-qq", "-m", "", f"--cases={tmp_path / 'cases'}", cwd=ROOT)
     cases = json.loads((tmp_path / "cases").read_text())
     assert {"test_sets.py", "test_node.py"} <= {case.partition("::")[0].split("/")[-1] for case, *_ in cases}

@@ -30,7 +30,6 @@ def path(tmp_path: Path) -> Path:
 
 
 def test_what_placement_has_written_is_read(path: Path) -> None:
-    pytest.importorskip("ortools", reason="no OR-tools, which has no wheel for Python 3.15")
     from rapid.declarative import Placement
 
     stub = Stub()

@@ -4,7 +4,7 @@ import asyncio
 
 
 async def wait_for_of_3_11(awaitable, seconds):
-    """Wait as ``asyncio.wait_for`` of Python 3.11 does: it prefers the result to a cancellation."""
+    """Wait as some libraries do: prefer the result to a cancellation."""
     request = asyncio.ensure_future(awaitable)
     try:
         await asyncio.wait([request], timeout=seconds)

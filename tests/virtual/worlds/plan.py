@@ -1,6 +1,5 @@
 """What a seed decides before its world begins: members, links, clocks, and the blocks of the program."""
 
-import sys
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from math import inf
@@ -124,7 +123,7 @@ def draw_plan(random: Random) -> Plan:
         seeds=random.choice([1, 3]),
         durable=random.random() < 0.25,
         gateway=random.random() < 0.15,
-        eager=random.random() < 0.5 and sys.version_info >= (3, 12),
+        eager=random.random() < 0.5,
         lease=lease,
         latency=0.03 if large else random.choice([0.001, 0.001, 0.01, 0.03]),
         bandwidth=sometimes(0.3, 4e6, 50e6, otherwise=inf),

@@ -60,7 +60,7 @@ def _list_namesakes(bundle: ssl.SSLContext) -> list[bytes]:
 
 
 def _match_kubectl(context: ssl.SSLContext) -> ssl.SSLContext:
-    # older clusters lack the key identifiers that Python 3.13 demands, and the file may hold an intermediate
+    # older clusters lack the key identifiers that Python demands, and the file may hold an intermediate
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     # the same ciphers, but RSA keys from 1024 bits on
     context.set_ciphers(":".join([*(one["name"] for one in context.get_ciphers()), "@SECLEVEL=1"]))

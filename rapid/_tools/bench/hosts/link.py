@@ -35,8 +35,8 @@ WORKER_MODULES = (
 """The modules that are sent to a host, each after those that it imports."""
 _BOOTSTRAP = (
     # one line for any login shell, in a syntax that even Python 2 accepts
-    "import sys; sys.version_info < (3, 11) and sys.exit("
-    '"%s is Python %d.%d, but 3.11 or later is needed; set ansible_python_interpreter"'
+    "import sys; sys.version_info < (3, 15) and sys.exit("
+    '"%s is Python %d.%d, but 3.15 or later is needed; set ansible_python_interpreter"'
     " % ((sys.executable,) + sys.version_info[:2])); "
     "sys.path[:] = filter(None, sys.path); import json; "
     'eval(compile(json.loads(sys.stdin.buffer.readline()), "loader", "exec"))'
@@ -205,7 +205,7 @@ class Link:
         if self._has_answered:
             return f"lost: {last}"
         if status == _NOT_FOUND and "sudo:" not in last:
-            return f"Python is missing: {last}; install 3.11 or later, or set ansible_python_interpreter"
+            return f"Python is missing: {last}; install 3.15 or later, or set ansible_python_interpreter"
         hint = next((f"; {hint}" for sign, hint in _HINTS.items() if sign in last), "")
         return f"{last.rstrip('.')}{hint}"
 

@@ -1,7 +1,6 @@
 """One crossed world: random faults of the test kit, and then the checks that all work goes on and ends."""
 
 import asyncio
-import sys
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
@@ -58,7 +57,7 @@ def draw_plan(random: Random) -> Plan:
         drain=random.choice([0, 0, 0.2, 1.5]),
         even=random.random() < 0.5,
         at_least_once=random.random() < 0.3,
-        eager=random.random() < 0.5 and sys.version_info >= (3, 12),
+        eager=random.random() < 0.5,
         checks=random.random() < 0.5,
         balanced=random.random() < 0.15,
         lasting=random.choice(list(LASTING)) if voters >= 3 and random.random() < 0.5 else None,
