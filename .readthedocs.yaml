@@ -3,10 +3,9 @@ version: 2
 build:
   os: ubuntu-24.04
   tools:
-    python: "3.13"
+    python: "3.15"
   jobs:
     install:
-      - python -m pip install --upgrade 'pip>=25.1'
       - python -m pip install --group docs
     build:
       html:

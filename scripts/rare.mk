@@ -20,16 +20,6 @@ FUZZ ?= 60
 MUTANTS ?=
 JOBS = 2
 
-# what an interpreter could do otherwise: values, threads, forks and ends; of the protocol a sample is enough
-OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/detection/test_cut_detector.py \
-	tests/protocol/test_node.py tests/protocol/join/test_join_attempt.py tests/protocol/epoch/test_gossip.py \
-	tests/protocol/clusters/test_leaving.py tests/protocol/recovery/test_merge.py tests/simulation/test_world.py \
-	tests/base/test_calling.py tests/member/runtime/test_subscription.py tests/member/runtime/test_shutdowns.py \
-	tests/member/runtime/test_cluster.py tests/member/runtime/test_feed.py tests/member/process/test_loop_thread.py \
-	tests/base/test_grpc_import.py tests/member/process/test_ordinary_end.py tests/blocking/test_blocking.py tests/base/test_log.py \
-	tests/member/transport/tls tests/cli/test_certs.py tests/base/test_values.py tests/views/test_view.py \
-	tests/features/locking/test_locks.py tests/features/work/test_guard.py tests/features/work/test_cancellation.py tests/features/work/test_bystanders.py
-
 # where the servers for `make kubernetes`, `make prometheus` and `make many-hosts` are installed
 SERVERS ?= build/servers
 CONDA := $(firstword $(shell command -v micromamba; command -v mamba; command -v conda; true))
@@ -46,7 +36,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-status
 .PHONY: bench-smoke features paper service-discovery datastore exclusive bench-locks torchrun
-.PHONY: long-checks package check-wheel check-package other-python compat neighbours hosts
+.PHONY: long-checks package check-wheel check-package compat neighbours hosts
 
 ##@ Long checks
 
@@ -138,9 +128,9 @@ postgres: $(VENV)/.installed-dev
 		tests/repo/docs/test_fencing.py tests/repo/examples/test_invoices.py
 
 # OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
-## calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux
+## calls on real processes under faults, checked by Porcupine; needs Go 1.27, and root on Linux
 linearizability: $(VENV)/.installed-dev
-	@.ci/need go:golang-go $(if $(filter --no-partitions,$(OPTIONS)),,ip:iproute2 nft:nftables)
+	@.ci/need $(if $(filter --no-partitions,$(OPTIONS)),,ip:iproute2 nft:nftables)
 	$(BIN)/python -m tests.real.linearizability $(OPTIONS)
 
 # in a network of its own, because one of tooz's tests needs a fixed port to be closed
@@ -149,7 +139,7 @@ tooz: $(VENV)/.installed-dev build/tooz/.installed
 	PYTHONPATH=$(abspath build/tooz) unshare $(if $(filter 0,$(shell id -u)),,--map-root-user) --net \
 		sh -c 'ip link set lo up && $(BIN)/python -m tests.features.locking.tooz_suite $(PYTEST_FLAGS)'
 
-## the rendezvous handler under real PyTorch; needs micromamba or conda
+## the rendezvous handler under real PyTorch, which takes 6 GB of disk
 torchrun-handler: $(PYTORCH)/.installed
 	$(PYTORCH)/bin/python -m pytest --quiet --noconftest --config-file /dev/null --rootdir . -p no:cacheprovider tests/features/torchrun/test_handler.py
 
@@ -208,7 +198,7 @@ bench-locks: $(VENV)/.installed-bench $(VENV)/.uv
 	$(UV) pip install --quiet --python $(BIN)/python --require-hashes -r benchmarks/peers/zookeeper/requirements.txt
 	$(BIN)/python -m benchmarks.locks $(OPTIONS)
 
-## real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux, and micromamba or conda
+## real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux
 torchrun: torchrun-handler
 	$(PYTORCH)/bin/python -m benchmarks.torchrun $(addprefix --backends ,$(BACKENDS)) $(OPTIONS)
 
@@ -239,17 +229,8 @@ check-package: check-wheel
 	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) --no-compile 'rapid-membership[bench]'
 	build/tried/bin/python -P scripts/release/installed_bench.py
 
-# the wheel that `make package` has left, and the tests of what an interpreter could do otherwise
-## that package, and some tests, under another interpreter: OTHER=python3.13
-other-python: $(VENV)/.uv
-	$(UV) venv --quiet --clear --python $(OTHER) build/other
-	$(UV_INSTALL) --python build/other/bin/python --group quick anyio uvloop "$$(echo dist/*.whl)[analysis,cli]"
-	cd build/other && bin/python -P ../../scripts/release/smoke.py
-	build/other/bin/python -m pytest --quiet $(IN_PARALLEL) $(OTHER_TESTS)
-	rm -rf build/other
-
 # see docs/internals/verification.md; OPTIONS=--brief is the short form
-## upgrades from the last release, the oldest dependencies, packages beside the library
+## upgrades from the last release, the minimum dependencies, packages beside the library
 compat: $(VENV)/.installed-dev $(VENV)/.uv
 	$(BIN)/python -m tests.compat $(OPTIONS)
 
@@ -263,7 +244,7 @@ hosts: $(VENV)/.installed-dev $(VENV)/.uv
 	$(BIN)/python -m tests.real.neighbours --only hosts $(OPTIONS) $(PYTEST_FLAGS)
 
 # OPTIONS=--brief runs the part that .ci/nightly takes; both need root, or the right to create user namespaces
-## the portable tests with a Windows CPython under Wine; needs Debian on x86-64, and micromamba or conda
+## the portable tests with a Windows CPython under Wine; needs Debian on x86-64, and its 3.15 on conda-forge
 windows: $(VENV)/.installed-dev $(VENV)/.uv wine
 	$(WINE) python.exe -m pytest --part=everyday --part=library --timeout 600 $(OPTIONS) $(PYTEST_FLAGS)
 	$(WINE) $(BIN)/python -m pytest --timeout 600 tests/real/platforms/test_mixed.py
@@ -282,7 +263,7 @@ wine:
 $(OPENSSH)/.installed:
 	@command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] || { echo "make many-hosts needs root and apt-get" >&2; exit 1; }
 	apt-get update -qq
-	@.ci/need ssh:openssh-client ip:iproute2 nft:nftables /usr/bin/python3:python3
+	@.ci/need ssh:openssh-client ip:iproute2 nft:nftables
 	rm -rf $(OPENSSH)
 	mkdir -p $(OPENSSH)
 	cd $(OPENSSH) && apt-get download -qq -o APT::Sandbox::User=root openssh-server \
@@ -306,11 +287,9 @@ build/tooz/.installed: examples/tooz_driver/rapid_tooz.py examples/tooz_driver/p
 		tooz==9.2.0 testtools fixtures etcd3gw sysv-ipc pymemcache redis
 	@touch $@
 
-$(PYTORCH)/.installed: pyproject.toml
-	@test -n "$(CONDA)" || { echo "PyTorch comes from conda-forge: install micromamba, mamba or conda" >&2; exit 1; }
-	test -x $(PYTORCH)/bin/torchrun || $(CONDA) create --quiet --yes --prefix $(PYTORCH) --override-channels \
-		--channel conda-forge python=3.12 'pytorch=2.13=cpu_generic*' pip
-	$(PYTORCH)/bin/python -m pip --disable-pip-version-check --quiet install --editable . pytest
+$(PYTORCH)/.installed: pyproject.toml | $(VENV)/.uv
+	$(UV) venv --quiet --allow-existing --python $(BIN)/python $(PYTORCH)
+	$(UV) pip install --quiet --python $(PYTORCH)/bin/python --editable . 'torch>=2.16' numpy pytest
 	@touch $@
 
 prometheus-servers: $(if $(shell command -v prometheus >/dev/null && command -v promtool; true),,$(PROMETHEUS)/.installed)

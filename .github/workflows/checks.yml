@@ -23,8 +23,11 @@ jobs:
         with:
           fetch-depth: 0 # the tests take earlier releases from the history
           persist-credentials: false
+      - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
+        with:
+          python-version-file: .python-version
       # as root, so that it can create network namespaces
-      - run: sudo .ci/run
+      - run: sudo env PATH="$PATH" .ci/run
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: dist

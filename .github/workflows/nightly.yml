@@ -1,4 +1,4 @@
-# Runs .ci/nightly, and the tests under every supported Python and system.
+# Runs .ci/nightly, and the tests on the other systems.
 name: nightly
 
 on:
@@ -19,25 +19,11 @@ jobs:
         with:
           fetch-depth: 0 # the tests take earlier releases from the history
           persist-credentials: false
-      # as root, so that it can install servers and create network namespaces
-      - run: sudo .ci/nightly
-
-  tests:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
-    steps:
-      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
-        with:
-          fetch-depth: 0 # the tests take earlier releases from the history
-          persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: ${{ matrix.python }}
-      - run: make demo test test-rest PYTHON=python
+          python-version-file: .python-version
+      # as root, so that it can install servers and create network namespaces
+      - run: sudo env PATH="$PATH" .ci/nightly
 
   other-systems:
     runs-on: ${{ matrix.system }}
@@ -46,16 +32,14 @@ jobs:
       fail-fast: false
       matrix:
         system: [windows-2025, macos-15]
-        python: ["3.11", "3.13"]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       # the README's commands for a machine without make
-      - run: python -m pip install --upgrade pip
       - run: python -m pip install --editable ".[all]" --group dev
         env:
           PIP_CONSTRAINT: requirements.lock

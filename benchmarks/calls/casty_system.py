@@ -1,4 +1,4 @@
-"""casty for the comparison: one node hosts an actor, and a client asks it. Needs Python 3.12."""
+"""casty for the comparison: one node hosts an actor, and a client asks it."""
 
 import socket
 from collections.abc import AsyncIterator

@@ -45,7 +45,7 @@ def main() -> None:
     options = parser.parse_args()
     systems = ["grpc", "rapid"]
     if find_spec("casty") is None:
-        print("without casty: install it under Python 3.12 or later to include it", file=sys.stderr)
+        print("without casty: install it to include it", file=sys.stderr)
     else:
         systems.append("casty")
     record(asyncio.run(measure(system, options.size, options.seconds)) for system in systems * options.rounds)

@@ -49,8 +49,6 @@ def install(parts: Sequence[str], peers: Sequence[str], pytorch: Path | None = N
     """Install programs and build peers. Return a line for each that is missing."""
     programs = {name: package for part in parts for name, package in _PROGRAMS.get(part, {}).items()}
     peers = peers if _WITH_PEERS & set(parts) else ()
-    if "memberlist" in peers:
-        programs["go"] = "golang-go"
     problems = list(_install_programs(programs))
     for module in (module for part, module in _MODULES.items() if part in parts and not find_spec(module)):
         if problem := _run([sys.executable, "-m", "pip", "--disable-pip-version-check", "install", module]):
@@ -82,7 +80,7 @@ def _install_programs(programs: dict[str, str]) -> Iterator[str]:
 
 
 def _create_calls_environment() -> Iterator[str]:
-    """Install this library beside casty, so that the calls of both run under the same interpreter."""
+    """Install this library beside casty, so that one process can measure the calls of both."""
     folder = CALLS_PYTHON.parents[1]
     pip = [str(CALLS_PYTHON), "-m", "pip", "--disable-pip-version-check", "install", "--quiet"]
     if problem := _run(

@@ -3,7 +3,7 @@
 The first call installs everything into the folder. The command runs on a loopback of its own, which refuses
 connections as slowly as Windows, and no process outlives it. Its program ``python.exe`` stands for the
 Windows interpreter, which imports this checkout. Any other program finds that interpreter's command line in
-the variable ``WINDOWS_PYTHON``.
+the variable ``WINDOWS_PYTHON``. With only ``--available``, the status tells whether conda-forge has it.
 """
 
 import argparse
@@ -18,7 +18,7 @@ from scripts.uv import ROOT, WHEELS, uv
 
 from .isolation import DELAY_REFUSALS, isolate
 
-PYTHON = "3.12"
+PYTHON = (ROOT / ".python-version").read_text().strip()
 WINE, SERVER = "/usr/lib/wine/wine64", "/usr/lib/wine/wineserver"
 EXTRAS = ("agent", "bench", "cron", "dns", "fastapi", "opentelemetry", "prometheus")
 OTHER_PACKAGES = ("httpx", "markdown-it-py", "tzdata")
@@ -56,15 +56,20 @@ def run(home, *command):
             session.kill()
 
 
-def install_python(folder):
+def create_environment(folder, *options):
+    """Return whether conda could create an environment with the Windows CPython."""
     conda = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
     if conda is None:
         raise SystemExit("the Windows CPython comes from conda-forge: install micromamba, mamba or conda")
-    shutil.rmtree(folder, ignore_errors=True)
     source = ("--platform", "win-64", "--override-channels", "--channel", "conda-forge")
-    subprocess.run(
-        [conda, "create", "--quiet", "--yes", "--prefix", folder, *source, f"python={PYTHON}"], check=True
-    )
+    command = [conda, "create", "--quiet", "--yes", "--prefix", folder, *source, *options, f"python={PYTHON}"]
+    return subprocess.run(command, check=False).returncode == 0
+
+
+def install_python(folder):
+    shutil.rmtree(folder, ignore_errors=True)
+    if not create_environment(folder):
+        raise SystemExit(f"conda-forge gave no Windows CPython {PYTHON}")
     shutil.rmtree(folder / "lib", ignore_errors=True)  # pip in Linux's layout, which Windows takes for Lib
     (folder / "DLLs" / "_wmi.pyd").unlink()  # its queries crash Wine 8; the module platform does without it
 
@@ -106,6 +111,8 @@ def install(home):
 
 
 if __name__ == "__main__":
+    if sys.argv[1:] == ["--available"]:
+        sys.exit(not create_environment(ROOT / "build" / "windows-trial", "--dry-run"))
     parser = argparse.ArgumentParser(prog="python -m tests.real.platforms.wine", description=__doc__)
     parser.add_argument("folder", type=lambda text: Path(text).resolve())
     parser.add_argument("command", nargs=argparse.PARSER)

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 import yaml
 
-from scripts.release import lock
 from tests.repo.docs.test_commands import check
 
 ROOT = Path(__file__).parents[3]
@@ -87,19 +86,19 @@ def test_a_command_in_a_workflow_exists(where: str, line: str) -> None:
 
 
 def test_the_checks_are_those_of_ci_run_and_have_the_earlier_releases() -> None:
-    checkout, run, upload = read(GITHUB / "workflows" / "checks.yml")["jobs"]["all"]["steps"]
+    checkout, _, run, upload = read(GITHUB / "workflows" / "checks.yml")["jobs"]["all"]["steps"]
     assert (checkout["with"]["fetch-depth"], run["run"], upload["with"]["path"]) == (
         "0",
-        "sudo .ci/run",
+        'sudo env PATH="$PATH" .ci/run',
         "dist/",
     )
 
 
 def test_a_scheduled_workflow_runs_the_nightly_checks() -> None:
     nightly = read(GITHUB / "workflows" / "nightly.yml")
-    checkout, run = nightly["jobs"]["all"]["steps"]
+    checkout, _, run = nightly["jobs"]["all"]["steps"]
     assert nightly["on"]["schedule"]
-    assert (checkout["with"]["fetch-depth"], run["run"]) == ("0", "sudo .ci/nightly")
+    assert (checkout["with"]["fetch-depth"], run["run"]) == ("0", 'sudo env PATH="$PATH" .ci/nightly')
 
 
 def test_a_scheduled_workflow_tries_the_newest_dependencies() -> None:
@@ -156,14 +155,14 @@ def test_a_release_is_checked_and_publishes_what_was_built() -> None:
     assert (taken["name"], taken["path"]) == (left["name"], left["path"])
 
 
-@pytest.mark.parametrize("workflow", ["nightly.yml", "newest.yml"])
-def test_the_tests_run_with_every_supported_interpreter(workflow: str) -> None:
-    matrix = read(GITHUB / "workflows" / workflow)["jobs"]["tests"]["strategy"]["matrix"]["python"]
-    assert matrix == list(lock.PYTHONS)
-    prefix = "Programming Language :: Python :: 3."
-    classified = [text for text in CONFIGURATION["project"]["classifiers"] if text.startswith(prefix)]
-    assert {text.removeprefix("Programming Language :: Python :: ") for text in classified} <= set(matrix)
-    assert CONFIGURATION["project"]["requires-python"] == f">={matrix[0]}"
+def test_all_files_name_the_same_python() -> None:
+    version = (ROOT / ".python-version").read_text().strip()
+    assert CONFIGURATION["project"]["requires-python"] == f">={version}"
+    assert f"Programming Language :: Python :: {version}" in CONFIGURATION["project"]["classifiers"]
+    assert read(ROOT / ".readthedocs.yaml")["build"]["tools"]["python"] == version
+    assert set(re.findall(r"FROM python:([\d.]+)", (ROOT / "deploy/Containerfile").read_text())) == {version}
+    running = {where for where, step in steps() if "run" in step}
+    assert running == {where for where, step in steps() if "python-version-file" in step.get("with", {})}
 
 
 def test_dependency_updates_are_configured_for_existing_folders() -> None:
@@ -174,11 +173,10 @@ def test_dependency_updates_are_configured_for_existing_folders() -> None:
 def test_groups_are_for_the_project_and_extras_for_users() -> None:
     groups, extras = CONFIGURATION["dependency-groups"], EXTRAS
     assert not set(groups) & set(extras)
-    every, *declarative = extras["all"]
-    assert [entry.partition(";")[0] for entry in declarative] == extras["declarative"]
+    (every,) = extras["all"]
     named = re.fullmatch(r"rapid-membership\[(.+)\]", every)
     assert named is not None
-    assert named[1].split(",") == sorted(set(extras) - {"all", "declarative"})
+    assert named[1].split(",") == sorted(set(extras) - {"all"})
     # an index may have something else under that name, or nothing
     wanted = [entry for group in groups.values() for entry in group if isinstance(entry, str)]
     assert [entry for entry in wanted if entry.startswith("rapid-membership")] == []

@@ -24,6 +24,8 @@ from tests.support import waiting
 from tests.tools.bench.fakes import RUN
 
 HOSTS = 6
+PYTHON = Path(sys.executable).resolve()
+"""The hosts' interpreter. Each of their accounts must be able to run it."""
 SMALL_DISK = "/run/small"
 """A file system of 200 MB on each host."""
 _ACCOUNTS = """\
@@ -56,6 +58,7 @@ StrictModes no
 PasswordAuthentication no
 KbdInteractiveAuthentication no
 Subsystem sftp internal-sftp
+SetEnv PATH={python}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 # OpenSSH 9.8 and 10 split the server into more programs, and penalize failed logins
 {newer}
 """
@@ -97,7 +100,9 @@ class Server:
             if (openssh / "usr/lib/openssh" / program).exists()
         ]
         newer += ["PerSourcePenalties no"] if newer else []
-        (directory / "sshd_config").write_text(_CONFIGURATION.format(newer="\n".join(newer)))
+        (directory / "sshd_config").write_text(
+            _CONFIGURATION.format(newer="\n".join(newer), python=PYTHON.parent)
+        )
 
     def boot(self) -> None:
         if self._process is not None:
@@ -130,13 +135,15 @@ class Server:
         """
         (self.directory / "offset.new").write_text(str(seconds))
         (self.directory / "offset.new").rename(self.directory / "offset")
-        python, prefix = Path("/usr/bin/python3").resolve(), self.directory / "python"
+        prefix, standard = self.directory / "python", Path(os.__file__).resolve().parent
         if not prefix.exists():
             (prefix / "bin").mkdir(parents=True)
-            shutil.copy(python, prefix / "bin/python3")
-            unwanted = shutil.ignore_patterns("venv", "ensurepip", "sitecustomize*", "test", "config-*")
-            library = prefix / "lib" / python.name
-            shutil.copytree(Path("/usr/lib", python.name), library, ignore=unwanted)
+            shutil.copy(PYTHON, prefix / "bin/python3")
+            unwanted = ("venv", "ensurepip", "site-packages", "sitecustomize*", "test", "config-*")
+            library = prefix / "lib" / standard.name
+            shutil.copytree(standard, library, ignore=shutil.ignore_patterns(*unwanted))
+            for shared in standard.parent.glob("*.so*"):  # a relocatable build finds them beside itself
+                (prefix / "lib" / shared.name).symlink_to(shared)
             (library / "sitecustomize.py").write_text(_SKEW)
         return {"ansible_python_interpreter": "/run/own/python/bin/python3"}
 
