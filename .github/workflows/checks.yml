@@ -27,7 +27,7 @@ jobs:
         with:
           python-version-file: .python-version
       # as root, so that it can create network namespaces
-      - run: sudo env PATH="$PATH" .ci/run
+      - run: sudo PYTHON="$pythonLocation/bin/python" .ci/run
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: dist

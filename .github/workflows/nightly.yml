@@ -23,7 +23,7 @@ jobs:
         with:
           python-version-file: .python-version
       # as root, so that it can install servers and create network namespaces
-      - run: sudo env PATH="$PATH" .ci/nightly
+      - run: sudo PYTHON="$pythonLocation/bin/python" .ci/nightly
 
   other-systems:
     runs-on: ${{ matrix.system }}

@@ -2,6 +2,7 @@
 
 import inspect
 import os
+from annotationlib import Format, get_annotations
 
 import pytest
 
@@ -99,8 +100,9 @@ def test_an_overridden_secret_is_not_read(export, tmp_path):
 
 
 def test_every_argument_can_be_overridden_with_its_type():
-    parameters = inspect.signature(rapid.Cluster).parameters
-    assert Overrides.__annotations__ == {name: parameter.annotation for name, parameter in parameters.items()}
+    parameters = inspect.signature(rapid.Cluster, annotation_format=Format.STRING).parameters
+    types = get_annotations(Overrides, format=Format.STRING)
+    assert types == {name: parameter.annotation for name, parameter in parameters.items()}
 
 
 def test_it_loads_nothing_of_the_agent_and_only_when_called(export):

@@ -3,8 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from os import PathLike
-from typing import Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from rapid._member.configuration.values import BASES
 from rapid._member.parsing import is_loopback, parse_address
@@ -12,12 +11,17 @@ from rapid.errors import EndpointError, MetadataError, SettingsError, TLSError
 from rapid.overlay.member import Endpoint, as_endpoint, checked_metadata
 from rapid.settings import Settings
 lazy from rapid._member.configuration.url_check import UrlCheck
-lazy from rapid._member.runtime.health_checks import HealthCheck
-lazy from rapid._member.runtime.options import AnyFailureDetector
-lazy from rapid._member.runtime.sickness import CheckFunction, SelfCheck
 lazy from rapid._member.seeding.seeds import Directory, as_seeds, is_wildcard
-lazy from rapid._member.transport.tls import TLS
-lazy from rapid.discovery import SeedProvider, command, directory, dns, file, kubernetes, srv, witness
+lazy from rapid.discovery import command, directory, dns, file, kubernetes, srv, witness
+
+if TYPE_CHECKING:
+    from os import PathLike
+
+    from rapid._member.runtime.health_checks import HealthCheck
+    from rapid._member.runtime.options import AnyFailureDetector
+    from rapid._member.runtime.sickness import CheckFunction, SelfCheck
+    from rapid._member.transport.tls import TLS
+    from rapid.discovery import SeedProvider
 
 PORT = 7400
 """The port to listen on if neither ``listen`` nor the seeds name one."""
@@ -151,6 +155,8 @@ class Config:
             if timing:
                 raise SettingsError(f"self_check_{min(timing)}", "no effect without self_check; give its URL")
             return None
+        from rapid._member.runtime.sickness import SelfCheck
+
         request = UrlCheck(self.self_check)
         try:
             check: SelfCheck = SelfCheck(lambda: request(check.timeout), **timing)
@@ -205,6 +211,8 @@ class Config:
 
     def create_tls(self) -> TLS | Literal[False] | None:
         """Return the member's argument ``tls``. Raises :class:`SettingsError` and :class:`TLSError`."""
+        from rapid._member.transport.tls import TLS
+
         ca, certificate, key = self.tls_ca, self.tls_certificate, self.tls_key
         if ca is None and certificate is None and key is None:
             # an option that restricts access must not be ignored silently

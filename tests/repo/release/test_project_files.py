@@ -89,7 +89,7 @@ def test_the_checks_are_those_of_ci_run_and_have_the_earlier_releases() -> None:
     checkout, _, run, upload = read(GITHUB / "workflows" / "checks.yml")["jobs"]["all"]["steps"]
     assert (checkout["with"]["fetch-depth"], run["run"], upload["with"]["path"]) == (
         "0",
-        'sudo env PATH="$PATH" .ci/run',
+        'sudo PYTHON="$pythonLocation/bin/python" .ci/run',
         "dist/",
     )
 
@@ -98,7 +98,10 @@ def test_a_scheduled_workflow_runs_the_nightly_checks() -> None:
     nightly = read(GITHUB / "workflows" / "nightly.yml")
     checkout, _, run = nightly["jobs"]["all"]["steps"]
     assert nightly["on"]["schedule"]
-    assert (checkout["with"]["fetch-depth"], run["run"]) == ("0", 'sudo env PATH="$PATH" .ci/nightly')
+    assert (checkout["with"]["fetch-depth"], run["run"]) == (
+        "0",
+        'sudo PYTHON="$pythonLocation/bin/python" .ci/nightly',
+    )
 
 
 def test_a_scheduled_workflow_tries_the_newest_dependencies() -> None:
