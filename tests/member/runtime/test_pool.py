@@ -1,13 +1,16 @@
 """``cluster.pool`` keeps one object for each healthy, matching member, and closes what it has opened."""
 
 import asyncio
+import json
 from collections import Counter
 from threading import Event
 
 import pytest
 
 import rapid
+from rapid._member.runtime.pool_entry import GRACE
 from rapid.testing import virtual
+from tests.support.waiting import wait_until
 
 
 class Connection:
@@ -56,20 +59,101 @@ async def test_only_matching_members_are_in_it(network):
 
 
 @virtual
-async def test_a_restarted_member_gets_a_new_object_and_the_old_one_closes_after_the_grace(network):
+async def test_a_failed_members_object_closes_at_once_and_its_successor_gets_a_new_one(network):
     (_, server, _), client = await start(network)
     async with client.pool(Connection) as pool:
         old = pool[before := server.me]
-        await network.crash(server)
+        await network.crash(server, silent=True)
+        await client.wait_for(predicate=lambda view: before not in view)
+        await asyncio.sleep(0.11)
+        assert old.closed == 1
         server = await network.restart(server)
         await network.until(lambda: server.me in pool)
         assert before not in pool
         assert pool[server.me] is not old
-        await asyncio.sleep(5)
-        assert not old.closed
-        await asyncio.sleep(7)
-        assert old.closed == 1
     assert old.closed == 1
+
+
+@virtual
+async def test_after_a_leave_requests_may_finish(network):
+    (_, server, _), client = await start(network)
+    async with client.pool(Connection) as pool:
+        old = pool[server.me]
+        await network.stop(server)
+        await asyncio.sleep(GRACE - 2)
+        assert (list_urls(pool), old.closed) == ("ac", 0)
+        await asyncio.sleep(5)
+        assert old.closed == 1
+
+
+@pytest.mark.parametrize(
+    ("read", "outdating"),
+    [
+        (repr, []),
+        (lambda member: member.metadata["load"], ["load"]),
+        (lambda member: member.metadata.get("new", ""), ["new"]),
+        (lambda member: "new" in member.metadata, ["new"]),
+        (lambda member: json.dumps(member.metadata), ["load", "new"]),
+        (lambda member: {**member.metadata}, ["load", "new"]),
+        (lambda member: member.metadata.copy(), ["load", "new"]),
+        (lambda member: list(member.metadata.values()), ["load", "new"]),
+    ],
+)
+@virtual
+async def test_only_metadata_that_the_factory_has_read_outdate_an_object(network, read, outdating):
+    def connect(member):
+        read(member)
+        return Connection(member)
+
+    (server,), client = await start(network, "a")
+    await server.update(set={"load": "0"})
+    await asyncio.sleep(2)
+    async with client.pool(connect) as pool:
+        for key in ("load", "new", "url"):
+            old = pool.pick()
+            await server.update(set={key: "1"})
+            await asyncio.sleep(GRACE - 2)
+            assert not old.closed
+            await asyncio.sleep(5)
+            assert (pool.pick() is not old) == old.closed == (key in (*outdating, "url"))
+
+
+@virtual
+async def test_an_object_that_keeps_its_member_never_reads_old_metadata(network):
+    (server,), client = await start(network, "a")
+    async with client.pool(lambda member: member) as pool:
+        for metadata in ({"load": "1"}, {"load": "2"}):
+            await server.update(metadata=metadata)
+            await asyncio.sleep(2)
+            assert pool.pick().metadata["load"] == metadata["load"]
+            assert "url" not in pool.pick().metadata
+
+
+@virtual
+async def test_a_member_that_no_longer_matches_keeps_its_requests(network):
+    (server, _), client = await start(network, "ab")
+    async with client.pool(Connection, role="web") as pool:
+        kept = pool[server.me]
+        await server.update(set={"role": "draining"})
+        await asyncio.sleep(2 * GRACE)
+        assert (list_urls(pool), kept.closed) == ("b", 0)
+
+
+@virtual
+async def test_a_hanging_close_delays_neither_the_others_nor_the_exit(network):
+    class Stuck(Connection):
+        async def aclose(self):
+            await (asyncio.Future() if self.url in "ab" else super().aclose())
+
+    servers, client = await start(network, "abcde")
+    async with asyncio.timeout(None) as limit, client.pool(Stuck) as pool:
+        _, _, second, *others = (pool[server.me] for server in servers)
+        for server in (servers[0], servers[2]):
+            await network.crash(server)
+            await asyncio.sleep(10)
+        assert second.closed == 1
+        limit.reschedule(asyncio.get_running_loop().time() + 1)
+    assert [one.closed for one in others] == [1, 1]
 
 
 @virtual
@@ -83,20 +167,20 @@ async def test_it_follows_the_views_without_a_look_up_and_closes_retired_objects
 
 
 @virtual
-async def test_a_sick_member_is_skipped_and_keeps_its_object(network):
-    healthy = [True]
+async def test_a_recovered_member_gets_a_new_object_and_loses_no_request(network):
+    healthy, opened = [True], []
     (_, _), client = await start(network, "ab")
     server = await network.add(metadata={"url": "c"}, self_check=lambda: healthy[0])
-    await client.wait_for(3)
-    async with client.pool(Connection) as pool:
-        kept, healthy[0] = pool[server.me], False
-        await network.until(lambda: list_urls(pool) == "ab")
-        assert {pool.pick().url for _ in range(6)} | {pool.pick(key).url for key in range(50)} == {"a", "b"}
-        healthy[0] = True
-        await network.until(lambda: list_urls(pool) == "abc", 120)
-        await asyncio.sleep(20)
-        assert pool[server.me] is kept
-        assert not kept.closed
+    await client.wait_for(predicate=lambda view: server.me in view)
+    async with client.pool(lambda member: Connection(member, opened)) as pool:
+        for _ in range(3):
+            old, healthy[0] = pool[server.me], False
+            await network.until(lambda: list_urls(pool) == "ab")
+            assert {pool.pick(key).url for key in (None, None, None, *range(50))} == {"a", "b"}
+            healthy[0] = True
+            await network.until(lambda: list_urls(pool) == "abc", 600)
+            await asyncio.sleep(2 * GRACE)
+            assert [one for one in opened if one.url == "c" and not one.closed] == [old, pool[server.me]]
 
 
 @virtual
@@ -152,7 +236,7 @@ async def test_an_async_factory_is_refused(network):
 
 
 def test_the_pool_for_threads(monkeypatch):
-    monkeypatch.setattr("rapid._member.runtime.pool.GRACE", 0)
+    monkeypatch.setattr("rapid._member.runtime.pool_entry.GRACE", 0)
 
     class Session:
         def __init__(self, member):
@@ -166,9 +250,33 @@ def test_the_pool_for_threads(monkeypatch):
         with client.pool(Session) as pool:
             kept = pool.pick()
             with create(seeds=[first.endpoint], metadata={"url": "b"}) as second:
-                client.wait_for(2, timeout=30)
+                client.wait_for(predicate=lambda view: second.me in view, timeout=30)
                 gone = pool[second.me]
             assert gone.closed.wait(30)
             assert list_urls(pool) == "a"
             assert not kept.closed.is_set()
         assert kept.closed.is_set()
+
+
+def test_a_hanging_close_on_a_thread_delays_neither_the_others_nor_the_exit():
+    released, closed = Event(), []
+
+    class Session:
+        def __init__(self, member):
+            self.is_stuck = next(stuck)
+
+        def close(self):
+            if self.is_stuck:
+                assert released.wait(60)
+            closed.append(self.is_stuck)
+
+    stuck = iter([True, False])
+    with (
+        rapid.blocking.Cluster("127.0.0.1:0") as first,
+        rapid.blocking.Cluster("127.0.0.1:0", seeds=[first.endpoint]) as second,
+    ):
+        with second.pool(Session):
+            pass
+        wait_until(lambda: closed)
+        assert closed == [False]
+        released.set()
