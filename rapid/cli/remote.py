@@ -29,7 +29,7 @@ EXIT_STATUS = (
 )
 _TOKEN_VARIABLES = admin_token.VARIABLE, admin_token.FILE_VARIABLE
 _ROUTE = (
-    r"/(members|views?|work|locks|schedules(/reset|/delete)?|placement|alerts|why|events|counters|metrics"
+    r"/(members|verdict|views?|work|locks|schedules(/reset|/delete)?|placement|alerts|why|events|counters|metrics"
     r"|targets|livez|readyz|update|leave|release-seat|force-new-cluster)$"
 )
 

@@ -31,6 +31,9 @@ class Journal:
         self.removals: deque[Removed] = deque(maxlen=REMOVALS)
         self.evictions: deque[tuple[float, str]] = deque(maxlen=EVICTIONS)
         """When this member was evicted, and the likely cause."""
+        self.planned_stops: BoundedDict[tuple[NodeId, int], None] = BoundedDict(REMOVALS)
+        """The node id and view version of each removal that followed an announced stop. The version is needed
+        because a durable voter keeps its node id."""
         self.listeners: list[Callable[[Configuration, Alert], None]] = []
         """Functions that are called with every new alert, on the library's thread."""
         self._reports = BoundedDict[NodeId, dict[tuple[Endpoint | None, Status], Heard]](SUBJECTS)

@@ -1,8 +1,9 @@
 """Carries out the queries and commands of the admin endpoint on a member."""
 
 import asyncio
+import json
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Coroutine, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -125,12 +126,20 @@ class MemberControl:
         async with self._asking:
             await asyncio.sleep(max(0.0, self._next_question - loop.time()))
             self._next_question = loop.time() + ASKING_PAUSE
-        # the library's loop ends with its last member, and then runs nothing
-        with suppress(TimeoutError, RuntimeError):
-            async with asyncio.timeout(3 * ASKING_TIMEOUT):
-                asking = submit(self._ask_others(run, address), run.transport.loop)
-                return await asyncio.wrap_future(asking)
-        raise StateError("the member does not answer: it is closed, or its thread is blocked")
+        return await _run_on_library_loop(self._ask_others(run, address), run)
+
+    async def describe(self) -> dict[str, Any] | None:
+        """Return the member's report for ``rapid status``; None before it listens and once it is closed."""
+        try:
+            run = self._cluster._services.require_bound()
+        except StateError:
+            return None
+
+        async def describe() -> dict[str, Any] | None:
+            encode = run.transport.status.describe
+            return None if encode is None else dict(json.loads(encode(False)))
+
+        return await _run_on_library_loop(describe(), run) if self.status.state.is_live else None
 
     def _explain_timeout(self, advice: str) -> str:
         return self._cluster._feed.explain(
@@ -168,3 +177,11 @@ class MemberControl:
             "refusals": [refusals[by] for by in sorted(refusals)],
             "failures": [failures[version] for version in sorted(failures)],
         }
+
+
+async def _run_on_library_loop[T](coroutine: Coroutine[Any, Any, T], run: MemberRun) -> T:
+    # that loop ends with its last member, and then runs nothing
+    with suppress(TimeoutError, RuntimeError):
+        async with asyncio.timeout(3 * ASKING_TIMEOUT):
+            return await asyncio.wrap_future(submit(coroutine, run.transport.loop))
+    raise StateError("the member does not answer: it is closed, or its thread is blocked")

@@ -21,9 +21,8 @@ class Recorder:
     def __init__(self, cluster: Cluster) -> None:
         settings, detector = cluster.settings, cluster._options.failure_detector
         default = WindowedDetector(settings.detector_window, settings.detector_failures)
-        self.history = ViewHistory(
-            settings.k, getattr(detector, "__name__", None) or repr(detector or default)
-        )
+        name = getattr(detector, "__name__", None) or repr(detector or default)
+        self.history = ViewHistory(settings.k, name, cluster._feed.journal.planned_stops)
         self.events = Events()
         self._alerts: list[Report] = []
 

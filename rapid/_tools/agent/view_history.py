@@ -2,16 +2,16 @@
 
 import time
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from typing import Any
 
 from rapid._member.parsing import normalize_address
 from rapid._member.process.clock import clock
 from rapid._tools.agent.reports import Report, as_alert, as_report
 from rapid._tools.agent.work_survey import Workers
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.overlay.cut import Removal
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.overlay.rings import backward_ring, rings_of
 from rapid.views.removals import Removed
 from rapid.views.status import MemberState
@@ -38,9 +38,13 @@ class ViewHistory:
     Args:
         k: The number of rings.
         failure_detector: Describes the failure detector of this member.
+        planned_stops: The node id and view version of each removal that followed an announced stop.
     """
 
-    def __init__(self, k: int, failure_detector: str) -> None:
+    def __init__(
+        self, k: int, failure_detector: str, planned_stops: Container[tuple[NodeId, int]] = ()
+    ) -> None:
+        self._planned_stops = planned_stops
         self.k = k
         self.failure_detector = failure_detector
         self.view: View | None = None
@@ -55,6 +59,8 @@ class ViewHistory:
         """The version of the view in which each member joined, if this history has seen the join."""
         self._complete_since = 0
         """The version since which this history is complete: its first view, or the one after a gap."""
+        self._behind: dict[Endpoint, dict[str, Any]] = {}
+        """The removals of the last cluster's members that have not followed into this one yet."""
         self._cached_rings: tuple[View, list[list[int]]] | None = None
 
     def alerted(self, origin: Origin, alert: Alert) -> Report:
@@ -86,7 +92,7 @@ class ViewHistory:
                 # the first change lists all members as joined, however long they have been there
                 if self.view is not None or view.version == 1:
                     self._since |= {member.endpoint: view.version for member in joined}
-                self._record_removals(report["t"], view, removed, skipped=0)
+                self._record_removals(report["t"], view, removed, skipped=None)
             case ViewGap(view, skipped):
                 self._complete_since = view.version
                 self._record_removals(report["t"], view, self._find_removed(view), skipped=skipped)
@@ -97,7 +103,7 @@ class ViewHistory:
         ahead = time.time() - clock()
         for at, removal, cluster_id, version, skipped, reports in removals:
             alerts = [(heard.at + ahead, heard.alert) for heard in reports]
-            self._add_removal(at + ahead, removal, (cluster_id, version), skipped or 0, alerts)
+            self._add_removal(at + ahead, removal, (cluster_id, version), skipped, alerts)
 
     def leaving(self) -> None:
         """Record that the member has begun to leave."""
@@ -124,6 +130,41 @@ class ViewHistory:
                 orders[turned].reverse()
             self._cached_rings = view, orders
         return self._cached_rings[1]
+
+    def find_failed(self, me: str | None) -> list[Member]:
+        """Return the members of the view that no working observer reaches, as seen from the address ``me``.
+
+        A member works if ``me``, or another working member, observes it without reporting it. All others have
+        failed, also those whose observers have all failed too, so that nobody is left to report them.
+        """
+        view, rings = self.view, self.rings
+        if view is None or view is not self.view:  # another thread has just added a view
+            return []
+        alerts = list(self._alerts.get((view.cluster_id, view.version), ()))
+        down = {(one.observer, one.subject.node_id) for _, one in alerts if one.status is Status.DOWN}
+        members, working = view.members, {at for at, one in enumerate(view.endpoints) if str(one) == me}
+        if not (down and working):
+            return []
+        subjects = [dict(zip(ring[1:] + ring[:1], ring, strict=True)) for ring in rings]
+        for observer in (queue := list(working)):
+            for subject in {ring[observer] for ring in subjects} - working:
+                if (members[observer].endpoint, members[subject].node_id) not in down:
+                    working.add(subject)
+                    queue.append(subject)
+        return [member for at, member in enumerate(members) if at not in working]
+
+    def find_lost_voters(self, me: str) -> list[str]:
+        """Return the voters that have failed, or that ``me`` reports: a non-voter hears few other reports."""
+        lost = {one["subject"] for one in self.alerts if (one["observer"], one["status"]) == (me, "down")}
+        lost |= {str(member.endpoint) for member in self.find_failed(me)}
+        return sorted(lost & {str(voter.endpoint) for voter in (self.view.voters if self.view else ())})
+
+    def list_removals(self) -> list[dict[str, Any]]:
+        """Return the removals in order, without their reports."""
+        now, keys = time.time(), ("t", "endpoint", "cluster_id", "version", "outcome")
+        return [
+            {key: one[key] for key in keys} | {"age": round(now - one["t"])} for one in self._removals.copy()
+        ]
 
     def why(self, endpoint: Endpoint) -> dict[str, Any]:
         """Return the member at an address, the alerts about it, and its removals, the latest first.
@@ -166,7 +207,9 @@ class ViewHistory:
         wanted = normalize_address(endpoint)
         return next((each for each in known if normalize_address(each) == wanted), endpoint)
 
-    def _record_removals(self, t: float, view: View, removed: Iterable[Removal], *, skipped: int) -> None:
+    def _record_removals(
+        self, t: float, view: View, removed: Iterable[Removal], *, skipped: int | None
+    ) -> None:
         """Store each removal with its alerts, and drop the other alerts about the previous view."""
         before, self.view = self.view, view
         self.workers.follow(view)
@@ -176,31 +219,51 @@ class ViewHistory:
                 subject = alert.subject
                 if alert.status not in (Status.UP, Status.UPDATED):
                     alerts.setdefault((subject.endpoint, subject.node_id), []).append((t_alert, alert))
+        has_moved = before is not None and before.cluster_id != view.cluster_id
+        if has_moved:
+            self._behind = {}
         for removal in removed:
             about = alerts.get((removal.endpoint, removal.node_id), [])
-            self._add_removal(t, removal, (view.cluster_id, view.version), skipped, about)
+            record = self._add_removal(t, removal, (view.cluster_id, view.version), skipped, about)
+            if has_moved:
+                record["outcome"] = _explain_move(
+                    {alert.reason for _, alert in about}, removal.endpoint in view
+                )
+            if record["outcome"] == "behind":
+                self._behind[removal.endpoint] = record
             if removal.endpoint not in view:
                 self._since.pop(removal.endpoint, None)
+        for endpoint in [endpoint for endpoint in self._behind if endpoint in view]:
+            self._behind.pop(endpoint)["outcome"] = "moved"
 
     def _add_removal(
-        self, t: float, removal: Removal, origin: Origin, skipped: int, alerts: list[tuple[float, Alert]]
-    ) -> None:
+        self,
+        t: float,
+        removal: Removal,
+        origin: Origin,
+        skipped: int | None,
+        alerts: list[tuple[float, Alert]],
+    ) -> dict[str, Any]:
+        """Store and return a removal. ``skipped`` is None unless it was found after a gap."""
         reports = [as_alert(at, alert) for at, alert in alerts]
-        self._removals.append(
-            {
-                "t": t,
-                "endpoint": str(removal.endpoint),
-                "node_id": str(removal.node_id),
-                "left": removal.left,
-                "reason": removal.reason,
-                "cluster_id": origin[0],
-                "version": origin[1],
-                "skipped": skipped,
-                "k": self.k,
-                "rings": sorted({ring for report in reports for ring in report["rings"]}),
-                "reports": reports,
-            }
-        )
+        is_planned = (removal.node_id, origin[1]) in self._planned_stops
+        outcome = "missed" if skipped is not None else "stopped" if is_planned else "failed"
+        record = {
+            "t": t,
+            "endpoint": str(removal.endpoint),
+            "node_id": str(removal.node_id),
+            "left": removal.left,
+            "outcome": "left" if removal.left else outcome,
+            "reason": removal.reason,
+            "cluster_id": origin[0],
+            "version": origin[1],
+            "skipped": skipped or 0,
+            "k": self.k,
+            "rings": sorted({ring for report in reports for ring in report["rings"]}),
+            "reports": reports,
+        }
+        self._removals.append(record)
+        return record
 
     def _find_removed(self, view: View) -> Sequence[Removal]:
         """Return the members of the last known view that are not in this one."""
@@ -211,6 +274,14 @@ class ViewHistory:
             # the view in which it joined is unknown
             self._since.pop(member.endpoint, None)
         return change.removed
+
+
+def _explain_move(reasons: set[AlertReason], has_followed: bool) -> str:
+    """Return the outcome for a member of the previous cluster, from the reasons for which it was reported."""
+    if AlertReason.REFUSED in reasons or (AlertReason.SILENT in reasons and not has_followed):
+        return "failed"
+    # observers cannot tell a process that has moved first from a new one
+    return "replaced" if reasons & {AlertReason.SILENT, AlertReason.REPLACED} else "behind"
 
 
 def _describe_details(change: ViewChange, before: View) -> Report:

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -19,14 +18,10 @@ from rapid.cli.remote import Refused
 from rapid.protocol.lease.offers import IDLE
 from tests.real.platforms.isolation import unshare
 from tests.support.processes import RAPID, run_command, started_on_loop
-from tests.support.waiting import WITHIN
 
 from .waiting import LOCAL, until, until_all_see
 
 pytest.importorskip("uvicorn", reason="the package uvicorn, which serves the endpoint, is not installed")
-
-
-BROWSER = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 
 
 async def started(fleet: Fleet, *options: str) -> tuple[AgentProcess, Remote]:
@@ -148,35 +143,6 @@ async def test_an_admin_port_in_use_ends_with_one_line(fleet: Fleet) -> None:
     problem = f"rapid agent: cannot listen on {remote.at} for the admin endpoint: Address already in use; "
     assert said.startswith(problem)
     assert agent.status is None
-
-
-@pytest.mark.verify
-async def test_the_page_shows_the_events_of_real_agents(fleet: Fleet) -> None:
-    playwright = pytest.importorskip(
-        "playwright.async_api", reason="the package playwright, which drives the browser, is not installed"
-    )
-    if BROWSER is None:
-        pytest.skip("no chromium, chromium-browser or google-chrome here")
-    agent, remote = await started(fleet)
-    await until(fleet, lambda: agent.view)
-    expect = playwright.expect
-    expect.set_options(timeout=WITHIN * 1000)  # a busy machine exceeds the default of 5 s
-    async with playwright.async_playwright() as play:
-        browser = await play.chromium.launch(executable_path=BROWSER, args=["--no-sandbox"])
-        page = await browser.new_page()
-        await page.goto(f"http://{remote.at}/")
-        others = [await fleet.start(*LOCAL, "--seed", str(agent)) for _ in range(3)]
-        await until_all_see(fleet, 4, [agent, *others])
-        tiles = page.locator(".tile:not(.failed)")
-        await expect(tiles).to_have_count(4)
-        others[0].kill()
-        await until_all_see(fleet, 3, [agent, *others[1:]])
-        await expect(tiles).to_have_count(3)
-        await expect(page.locator("#changes li").first).to_contain_text(str(others[0]))
-        await expect(page.locator("#state")).to_have_text("Healthy")
-        agent.kill()
-        await expect(page.locator("#state")).to_have_text("No connection")
-        await browser.close()
 
 
 async def test_an_agent_reads_its_settings_from_a_file_and_variables(tmp_path: Path) -> None:

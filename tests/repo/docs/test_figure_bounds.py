@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.tools.agent.test_page import BROWSER, opened
+from tests.tools.agent.browser import needs_browser, opened
 
 from .blocks import ROOT
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(BROWSER is None, reason="needs chromium")]
+pytestmark = [pytest.mark.slow, needs_browser]
 
 FIND_CLIPPED = """source => {
     document.body.innerHTML = source.slice(source.indexOf("<svg"));

@@ -11,10 +11,12 @@ from rapid import Endpoint, Member, NodeId, RapidError, Removal, StateError, Vie
 from rapid._tools.agent.admin import Admin, Exposition, ReadPlacement
 from rapid._tools.agent.admin_access import AdminAccess
 from rapid._tools.agent.events import Events
+from rapid._tools.agent.inquiry import _SHAPE
 from rapid._tools.agent.reports import now
 from rapid._tools.agent.server import bound, serving
 from rapid._tools.agent.view_history import ViewHistory
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.integrations.health import problems
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId
 from rapid.views.status import MemberState, MemberStatus
@@ -34,9 +36,9 @@ def member(
     return Member(at(number), node_id, metadata or {}, votes)
 
 
-def block(name: str, *running: str, kind: str = "shards", items: int = 6, **problems: Any) -> WorkStatus:
+def block(name: str, *running: str, kind: str = "shards", items: int = 6, **changes: Any) -> WorkStatus:
     healthy = WorkStatus(kind, name, items, len(running), len(running), running, 0, 0, False)
-    return replace(healthy, **problems)
+    return replace(healthy, **changes)
 
 
 class Stub:
@@ -75,6 +77,28 @@ class Stub:
 
     async def survey_work(self, search: str) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
         return dict(self.work)
+
+    async def describe(self) -> dict[str, Any] | None:
+        if (view := self.record.view) is None:
+            return None
+        lists = {key for key, kind in _SHAPE.items() if isinstance(kind, list)}
+        return {
+            **{key: [] if key in lists else None for key in _SHAPE},
+            **problems(self.status),
+            "endpoint": str(at(0)),
+            "state": self.record.state.value,
+            "ready": self.record.state.is_ready and self.status.is_ready,
+            "cluster_id": view.cluster_id,
+            "cluster_name": "",
+            "version": view.version,
+            "voters": len(view.voters),
+            "uptime": 100.0,
+            "view_age": 0.0,
+            "unreachable": [
+                {"endpoint": str(one), "seconds": 9, "reason": "timed out", "calls_in": False}
+                for one in self.status.unreachable
+            ],
+        }
 
     async def leave(self) -> None:
         self._obey("leave")

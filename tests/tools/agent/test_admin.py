@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from contextlib import closing
 from dataclasses import replace
 from http.client import HTTPConnection
-from importlib.resources import files
 from typing import Any
 
 import pytest
@@ -28,6 +27,7 @@ from rapid import (
 )
 from rapid._tools.agent.admin import Admin
 from rapid._tools.agent.admin_access import AdminAccess
+from rapid._tools.agent.page import page
 from rapid._tools.agent.server import bound
 from rapid.integrations.admin_token import Tokens
 from tests.support.markers import SLOW
@@ -384,7 +384,7 @@ async def test_a_port_in_use() -> None:
 
 
 def test_the_page_puts_text_in_as_text_only() -> None:
-    script = (files("rapid._tools.agent") / "page.js").read_text(encoding="utf-8")
+    script = page(with_placement=False)[0].partition("<script>")[2]
     markup = re.compile(
         r"innerHTML|outerHTML|insertAdjacentHTML|createContextualFragment|setHTML|DOMParser|srcdoc"
         r"|document\.write|\beval\b|\bFunction\s*\(|setAttribute|javascript:|\.href\b|\.src\b"

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import rapid
-from rapid._tools.agent.diagnosis import STUCK_AFTER, _arrange, _find
+from rapid._tools.agent.diagnosis import STUCK_AFTER, _arrange, find_all
 from rapid._tools.agent.diagnosis.facts import Facts
 from rapid._tools.agent.inquiry import inquire
 from rapid.cli.status import as_text
@@ -17,7 +17,7 @@ from tests.support.internals import transport_of
 
 def diagnose(answers):
     """Return the findings from one round of answers, including those that may be transient."""
-    return _arrange(_find(Facts(answers), STUCK_AFTER))
+    return _arrange(find_all(Facts(answers), STUCK_AFTER))
 
 
 class Status:

@@ -7,9 +7,10 @@ import pytest
 from rapid import Evicted, OtherClusterFound, QuorumLost, QuorumRestored, ViewGap
 from rapid._tools.agent import view_history as room
 from rapid._tools.agent.view_history import ViewHistory
+from rapid.cli.why import as_text
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import Member
+from rapid.overlay.member import ClusterId, Member
 from rapid.views.translator import view_of
 
 from .stub import CLUSTER, Stub, at, member
@@ -180,3 +181,26 @@ def test_a_withdrawn_report_is_not_among_the_alerts_any_more() -> None:
     ]
     stub.change(removed=[at(2)])
     assert stub.record.why(at(2))["removals"][0]["rings"] == [0]
+
+
+@pytest.mark.parametrize(
+    ("reason", "follows", "outcome"),
+    [
+        (None, True, "moved"),
+        (None, False, "behind"),
+        (AlertReason.REFUSED, True, "failed"),
+        (AlertReason.SILENT, False, "failed"),
+        (AlertReason.SILENT, True, "replaced"),
+        (AlertReason.REPLACED, False, "replaced"),
+    ],
+)
+def test_the_reports_tell_who_moved_to_a_new_cluster(reason, follows, outcome):
+    stub = Stub()
+    stub.change(map(member, range(3)))
+    if reason is not None:
+        stub.alert(at(1), range(10), reason=reason)
+    members = [member(number, life=1) for number in range(1 + follows)]
+    stub.record.changed(ViewGap(view_of(Configuration.of(ClusterId(bytes(16)), 1, members, 10)), 0))
+    why = stub.record.why(at(1))
+    assert [removal["outcome"] for removal in why["removals"]] == [outcome]
+    assert ("as failed" in as_text(why)) == (outcome == "failed")

@@ -40,13 +40,13 @@ async def examine(
     clock = asyncio.get_running_loop().time
     deadline, pause = clock() + patience, FIRST_PAUSE
     answers = await inquire(transport, given, seconds)
-    found = _find(Facts(answers, several_services), stuck_after)
+    found = find_all(Facts(answers, several_services), stuck_after)
     doubts = {(one.code, sign) for one in found for sign in one.unless_gone}
     while doubts and clock() < deadline:
         await asyncio.sleep(min(pause, deadline - clock()))
         pause *= 2
         answers = await inquire(transport, (), seconds, earlier=answers)
-        found = _find(Facts(answers, several_services), stuck_after)
+        found = find_all(Facts(answers, several_services), stuck_after)
         doubts &= {(one.code, sign) for one in found for sign in one.unless_gone}
         if any(one.is_problem and not one.unless_gone for one in found):
             break  # the cluster is unhealthy in any case, and the operator is waiting
@@ -57,7 +57,7 @@ async def examine(
     )
 
 
-def _find(facts: Facts, stuck_after: float) -> list[Finding]:
+def find_all(facts: Facts, stuck_after: float) -> list[Finding]:
     """Apply all diagnosis rules. Rules that find causes come before rules that find their effects."""
     return [
         *connections.find_wrong_addresses(facts),

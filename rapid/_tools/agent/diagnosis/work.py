@@ -55,6 +55,8 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
                     "Check that it can ask the platform, and that the platform lists it. Delete listed"
                     " replicas that do not answer, or repair the network to them."
                 )
+            elif report["outranked_by"]:
+                remedy = "Work resumes when this member has moved to the other cluster, or that one is gone."
             if has_cause(report, Cause.GATHERING):
                 remedy = f"Start those seeds. If they stay down, {advise_new_cluster(facts.reports)}."
             remedy = advise_lookup(report) + remedy

@@ -5,6 +5,9 @@ from functools import cache
 from hashlib import sha256
 from importlib.resources import files
 
+SCRIPTS = ("text", "data", "header", "search", "tiles", "details", "panels", "history", "input", "main")
+"""The parts of the page's one script, in order."""
+
 
 @cache
 def page(*, with_placement: bool) -> tuple[str, str]:
@@ -16,13 +19,14 @@ def page(*, with_placement: bool) -> tuple[str, str]:
     Raises:
         OSError: A program was built from this package without its files.
     """
-    document, style, script = (
-        (files("rapid._tools.agent") / f"page.{kind}").read_text(encoding="utf-8")
-        for kind in ("html", "css", "js")
+    document, style, *scripts = (
+        (files(__name__) / name).read_text(encoding="utf-8")
+        for name in ("page.html", "page.css", *(f"{script}.js" for script in SCRIPTS))
     )
+    script = "\n".join(scripts)
     if with_placement:
         document = document.replace("<body>", "<body data-placement>")
-    document = document.replace("/* page.css */", style).replace("/* page.js */", script)
+    document = document.replace("/* page.css */", style).replace("/* script */", script)
     policy = (
         "default-src 'none'; base-uri 'none'; form-action 'none'; connect-src 'self'; img-src data:;"
         f" script-src '{_hash(script)}'; style-src '{_hash(style)}'"

@@ -1,0 +1,46 @@
+// The header: the member's verdict while it is current, and otherwise why the page has none.
+
+function heading() {
+  if (failure?.status === 401) return { title: token ? "Wrong token" : "Token needed", level: "warning", text: "Enter this member's RAPID_ADMIN_TOKEN." };
+  if (failure?.status === 403) return { title: "No access", level: "bad", text: `${capital(failure.message)}.` };
+  if (isCurrent()) return verdict ?? { title: "Connecting", level: "warning", text: "" };
+  const cause = failure?.status ? capital(failure.message) : "The member does not answer";
+  const age = verdict ? ` The page shows its state of ${clock(answeredAt / 1000)}.` : "";
+  return { title: "No connection", level: "bad", text: `${cause}.${age}`, remedy: "Check that it runs; the page reconnects by itself." };
+}
+
+function drawHeader() {
+  const { title, level, text, remedy } = heading();
+  const needsLogin = failure?.status === 401, hasData = Boolean(verdict) && !needsLogin;
+  const isOld = !isCurrent() || ["closed", "evicted"].includes(verdict?.code);  // such a member keeps its last view
+  put("state", title);
+  put("advice", text);
+  put("remedy", remedy ?? "");
+  put("summary", !isOld && size() ? summary() : "");
+  byId("health").dataset.kind = level;
+  put("version", String(view.version ?? "–"));
+  put("size", String(size() || "–"));
+  put("self", view.endpoint ?? "–");
+  put("role", view.client || view.members[position(view.endpoint)]?.client ? "this client" : "this member");
+  put("cluster", view.cluster_id?.slice(0, 8) ?? "–");
+  byId("cluster").title = view.cluster_id ?? "";
+  byId("main").hidden = byId("identity").hidden = !hasData;
+  document.body.classList.toggle("stale", isOld);
+  document.title = `${title}${!isOld && size() ? `: ${plural(size(), "member")}` : ""} – Rapid`;
+  if (byId("login").hidden !== needsLogin) return;
+  byId("login").hidden = !needsLogin;
+  byId("token").focus();
+}
+
+function summary() {
+  const count = test => view.members.filter(test).length;
+  const [voters, clients] = [count(member => member.votes), count(member => member.client)];
+  const troubles = {
+    failed: view.failed.length, reported: count(member => condition(member)[0] === "reported"), sick: count(member => member.sick),
+    "failed and removed": recentlyFailed().length,
+  };
+  return [
+    `${plural(size(), "member")} in view ${view.version}`, view.someVote && plural(voters, "voter"), clients && plural(clients, "client"),
+    ...Object.entries(troubles).map(([word, number]) => number && `${number} ${word}`),
+  ].filter(Boolean).join("; ") + ".";
+}
