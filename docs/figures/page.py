@@ -33,7 +33,8 @@ SIZE = (1280, 800)
 
 def main() -> None:
     """Write all of them."""
-    asyncio.run(_write_all(HERE))
+    with ago(0):
+        asyncio.run(_write_all(HERE))
 
 
 async def _write_all(directory: Path) -> None:

@@ -129,13 +129,17 @@ class MemberControl:
         return await _run_on_library_loop(self._ask_others(run, address), run)
 
     async def describe(self) -> dict[str, Any] | None:
-        """Return the member's report for ``rapid status``; None before it listens and once it is closed."""
+        """Return the member's report for ``rapid status``, or that of a client's server; None without one."""
         try:
             run = self._cluster._services.require_bound()
         except StateError:
             return None
 
         async def describe() -> dict[str, Any] | None:
+            if isinstance(run, ClientRun):
+                with suppress(NoStatus):  # the client itself notices a server that has failed
+                    return run.server and await ask_member(run.transport, run.server, ASKING_TIMEOUT)
+                return None
             encode = run.transport.status.describe
             return None if encode is None else dict(json.loads(encode(False)))
 

@@ -153,10 +153,9 @@ class ViewHistory:
                     queue.append(subject)
         return [member for at, member in enumerate(members) if at not in working]
 
-    def find_lost_voters(self, me: str) -> list[str]:
-        """Return the voters that have failed, or that ``me`` reports: a non-voter hears few other reports."""
-        lost = {one["subject"] for one in self.alerts if (one["observer"], one["status"]) == (me, "down")}
-        lost |= {str(member.endpoint) for member in self.find_failed(me)}
+    def find_lost_voters(self, me: str, reported: Iterable[str]) -> list[str]:
+        """Return the voters that have failed, or that ``me`` reports: a non-voter hears few others."""
+        lost = {*reported, *(str(member.endpoint) for member in self.find_failed(me))}
         return sorted(lost & {str(voter.endpoint) for voter in (self.view.voters if self.view else ())})
 
     def list_removals(self) -> list[dict[str, Any]]:

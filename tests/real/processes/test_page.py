@@ -167,14 +167,16 @@ async def test_after_a_lost_quorum_the_history_says_who_crashed_and_who_moved(fl
         await contains(page, "#why caption", "Removed as failed")
 
 
-async def test_a_member_that_does_not_vote_shows_all_reports_and_a_lost_majority():
+@pytest.mark.parametrize("role", [{"votes": False}, {"client": True}], ids=["worker", "client"])
+async def test_a_process_that_does_not_vote_shows_all_reports_and_a_lost_majority(role):
     patient = rapid.Settings(quorum_timeout=600)
     async with AsyncExitStack() as stack:
         first = await join(stack, settings=patient)
         voters = [await join(stack, first, settings=patient) for _ in range(4)]
-        worker = await join(stack, first, settings=patient, votes=False)
+        worker = await join(stack, first, settings=patient, **role)
         page = await stack.enter_async_context(opened(await serve(stack, worker)))
-        await header(page, "Healthy", "6 members")
+        await header(page, "Healthy", "This client follows 5 members" if "client" in role else "6 members")
+        await text(page, "#role", "this client" if "client" in role else "this member")
         await voters[0].close()
         await header(page, "Healthy", "1 failed and removed")
         await tile(page, voters[0].endpoint).click()
@@ -183,6 +185,22 @@ async def test_a_member_that_does_not_vote_shows_all_reports_and_a_lost_majority
             await contains(page, "#why", str(heard.alert.observer))
         await asyncio.gather(*(voter.close() for voter in voters[1:]))
         await header(page, "No majority", "of 4 voters")
+
+
+async def test_a_server_counts_its_clients_which_say_when_they_have_no_view(fleet):
+    [address] = free_endpoints(1)
+    _, url = await start(fleet, "--client", "--seed", address)
+    async with opened(url) as page:
+        await header(page, "Waiting for members", "This client is joining")
+        server, server_url = await start(fleet, "--listen", address)
+        await header(page, "Healthy", "This client follows 1 member")
+        await photograph(page, "client")
+        other = await page.context.new_page()
+        await other.goto(server_url)
+        await header(other, "Healthy", "serves 1 client")
+        server.kill()
+        await header(page, "No current view", address)
+        await text(page, "#summary", "")
 
 
 async def test_a_failure_from_before_the_page_stays_until_the_address_leaves():

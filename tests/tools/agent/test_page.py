@@ -285,10 +285,12 @@ async def test_a_refused_question_is_repeated() -> None:
 
 async def test_the_health_is_told_in_words_with_what_to_do() -> None:
     stub = Stub()
+    healthy, stub.status = stub.status, rapid.MemberStatus(rapid.MemberState.JOINING, None)
     async with shown(stub) as page:
         await text(page, "#state", "Waiting for members")
         await contains(page, "#advice", "joining")
         stub.change([member(0)])
+        stub.status = healthy
         await text(page, "#state", "Healthy")
         await count(page, "#changes > li", 1)
         stub.events.append(stub.record.changed(QuorumLost(1)))
@@ -554,3 +556,11 @@ async def test_selected_text_outlasts_changes_around_it() -> None:
         await contains(page, "#facts", "tenants: t1")
         await count(page, ".tile", 4)
         assert (await page.evaluate("getSelection().toString()")).strip() == str(member(1).node_id)
+
+
+async def test_a_client_of_the_last_release_is_marked_in_the_view() -> None:
+    stub = Stub()
+    stub.change([member(0), member(1, metadata={"rapid.sender": "client"}, votes=False)])
+    async with shown(stub) as page:
+        await header(page, "Healthy", "1 voter; 1 client.")
+        await expect(tile(page, at(1))).to_have_text(f"{at(1)}client◇")

@@ -1,6 +1,6 @@
 """Sums up one member's health for the page's header, by the rules of ``rapid status``."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from rapid._base.listing import list_some
@@ -17,6 +17,7 @@ _HEADINGS: dict[str, tuple[str, Level]] = {
     "evicted": ("Rejoining", "warning"),
     "merging": ("Merging", "warning"),
     "leaving": ("Leaving", "warning"),
+    "no_view": ("No current view", "bad"),
     "quorum_lost": ("Quorum lost", "bad"),
     "no_majority": ("No majority", "bad"),
     "hung": ("Application hangs", "bad"),
@@ -51,31 +52,51 @@ class Verdict(NamedTuple):
     remedy: str = ""
 
 
-def judge_status(status: MemberStatus) -> Verdict:
-    """Return the verdict on a member that has no report, because it does not listen yet or any more."""
-    code = "closed" if status.state is MemberState.CLOSED else "joining"
-    return Verdict(code, *_HEADINGS[code], f"This member is {code}: {status.reason or 'it does not listen'}.")
+def judge(status: MemberStatus, report: Report | None, lost_voters: Sequence[str]) -> Verdict:
+    """Return the verdict on a member or a client.
 
-
-def judge(report: Report, failed_voters: Sequence[str]) -> Verdict:
-    """Return the verdict on a member from its own report, and from the voters that it knows to be down."""
-    # rapid status keeps quiet about a planned restart, but the voter is missing meanwhile
-    facts = Facts([Answer(report["endpoint"], report=report | {"departures": []})])
-    found = [one for one in find_all(facts, STUCK_AFTER) if one.is_problem or one.code in _HEADINGS]
-    state, lost = report["state"], [*failed_voters, *report["seats"]]
-    if state == "healthy" and 2 * len(lost) >= report["voters"]:
-        text = f"This member cannot reach {len(lost)} of {report['voters']} voters: {list_some(lost)}."
-        remedy = "Restart them, or repair the network: a removal needs a majority."
-        found.append(Finding("no_majority", True, text, remedy))
-    codes = {"not_a_member": state} | ({"work_blocked": "several_clusters"} if report["outranked_by"] else {})
-    found = [one._replace(code=codes.get(one.code, one.code)) for one in found]
-    if state in ("merging", "leaving") or not (found or report["ready"]):
-        text = f"This member is {'not ready' if state == 'healthy' else state}"
-        text += f": {report['reason']}." if report["reason"] else "."
-        found.append(Finding(state if state in _HEADINGS else "not_ready", False, text))
+    Args:
+        status: Its status.
+        report: Its report, or for a client that of its server; None if there is none.
+        lost_voters: The voters that the author of the report cannot reach.
+    """
+    found = [] if report is None else list(_find_no_majority(report, lost_voters))
+    if report is not None and not status.client:
+        found += _find_own(report)
+    elif not (status.client and status.is_ready):
+        code = "no_view" if status.state is MemberState.QUORUM_LOST else status.state.value
+        who = "client" if status.client else "member"
+        text = f"This {who} is {'out of date' if code == 'no_view' else code}"
+        found = [Finding(code, True, text + (f": {status.reason}." if status.reason else "."))]
     if not found:
         return Verdict("healthy", "Healthy", "good")
     ranks = {code: rank for rank, code in enumerate(_HEADINGS)}
     first, *_ = found = sorted(found, key=lambda one: ranks.get(one.code, len(ranks)))
     title, level = _HEADINGS.get(first.code, _HEADINGS["not_ready"])
     return Verdict(first.code, title, level, " ".join(one.text for one in found[:_TEXTS]), first.remedy)
+
+
+def _find_no_majority(report: Report, lost_voters: Sequence[str]) -> Iterator[Finding]:
+    """Anticipate a lost quorum, which a member declares only after ``quorum_timeout``."""
+    lost = [*lost_voters, *report["seats"]]
+    if report["state"] == "healthy" and 2 * len(lost) >= report["voters"]:
+        text = (
+            f"{report['endpoint']} cannot reach {len(lost)} of {report['voters']} voters: {list_some(lost)}."
+        )
+        yield Finding(
+            "no_majority", True, text, "Restart them, or repair the network: a removal needs a majority."
+        )
+
+
+def _find_own(report: Report) -> list[Finding]:
+    # rapid status keeps quiet about a planned restart, but the voter is missing meanwhile
+    facts = Facts([Answer(report["endpoint"], report=report | {"departures": []})])
+    found = [one for one in find_all(facts, STUCK_AFTER) if one.is_problem or one.code in _HEADINGS]
+    state = report["state"]
+    codes = {"not_a_member": state} | ({"work_blocked": "several_clusters"} if report["outranked_by"] else {})
+    found = [one._replace(code=codes.get(one.code, one.code)) for one in found]
+    if state in ("merging", "leaving") or not (found or report["ready"]):
+        text = f"This member is {'not ready' if state == 'healthy' else state}"
+        text += f": {report['reason']}." if report["reason"] else "."
+        found.append(Finding(state if state in _HEADINGS else "not_ready", False, text))
+    return found

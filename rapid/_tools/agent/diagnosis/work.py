@@ -45,23 +45,27 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
         elif not report["work_blocked"] and not report["outranked_by"]:
             yield Finding("work_blocked", True, f"{me}: {reason}.", "Read the log there.", [me])
         elif not (report["outranked_by"] and len(facts.clusters) > 1):
-            remedy = "Repair its links to the members listed above."
-            if report["outranked_by"] == str(FOREIGN_CLUSTER):
-                remedy = "Restart the members and their seeds with one cluster_name and one secret."
-            elif has_cause(report, Cause.OTHER_RELEASE):
-                remedy = "Delete the other release. If it is a separate service, turn search_namespace off."
-            elif report["witness"] and has_cause(report, Cause.WITNESS):
-                remedy = (
-                    "Check that it can ask the platform, and that the platform lists it. Delete listed"
-                    " replicas that do not answer, or repair the network to them."
-                )
-            elif report["outranked_by"]:
-                remedy = "Work resumes when this member has moved to the other cluster, or that one is gone."
-            if has_cause(report, Cause.GATHERING):
-                remedy = f"Start those seeds. If they stay down, {advise_new_cluster(facts.reports)}."
-            remedy = advise_lookup(report) + remedy
+            remedy = _advise_blocked(facts, report)
             may_pass = bool(report["outranked_by"] or report["witness"])  # its rival, or its pod, is ending
             yield Finding("work_blocked", True, f"{me}: {reason}.", remedy, (), [me] * may_pass)
+
+
+def _advise_blocked(facts: Facts, report: Report) -> str:
+    remedy = "Repair its links to the members listed above."
+    if report["outranked_by"] == str(FOREIGN_CLUSTER):
+        remedy = "Restart the members and their seeds with one cluster_name and one secret."
+    elif has_cause(report, Cause.OTHER_RELEASE):
+        remedy = "Delete the other release. If it is a separate service, turn search_namespace off."
+    elif report["witness"] and has_cause(report, Cause.WITNESS):
+        remedy = (
+            "Check that it can ask the platform, and that the platform lists it. Delete listed"
+            " replicas that do not answer, or repair the network to them."
+        )
+    elif report["outranked_by"]:
+        remedy = "Work resumes when this member has moved to the other cluster, or that one is gone."
+    if has_cause(report, Cause.GATHERING):
+        remedy = f"Start those seeds. If they stay down, {advise_new_cluster(facts.reports)}."
+    return advise_lookup(report) + remedy
 
 
 def find_idle_items(facts: Facts) -> Iterator[Finding]:

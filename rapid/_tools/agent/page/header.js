@@ -12,7 +12,7 @@ function heading() {
 function drawHeader() {
   const { title, level, text, remedy } = heading();
   const needsLogin = failure?.status === 401, hasData = Boolean(verdict) && !needsLogin;
-  const isOld = !isCurrent() || ["closed", "evicted"].includes(verdict?.code);  // such a member keeps its last view
+  const isOld = !isCurrent() || ["closed", "evicted", "no_view"].includes(verdict?.code);  // such a member keeps its last view
   put("state", title);
   put("advice", text);
   put("remedy", remedy ?? "");
@@ -20,8 +20,8 @@ function drawHeader() {
   byId("health").dataset.kind = level;
   put("version", String(view.version ?? "–"));
   put("size", String(size() || "–"));
-  put("self", view.endpoint ?? "–");
-  put("role", view.client || view.members[position(view.endpoint)]?.client ? "this client" : "this member");
+  put("self", view.endpoint?.replace(/:0$/, "") ?? "–");  // a client has no port
+  put("role", verdict?.client ? "this client" : "this member");
   put("cluster", view.cluster_id?.slice(0, 8) ?? "–");
   byId("cluster").title = view.cluster_id ?? "";
   byId("main").hidden = byId("identity").hidden = !hasData;
@@ -39,8 +39,9 @@ function summary() {
     failed: view.failed.length, reported: count(member => condition(member)[0] === "reported"), sick: count(member => member.sick),
     "failed and removed": recentlyFailed().length,
   };
-  return [
+  return (verdict.client ? "This client follows " : "") + [
     `${plural(size(), "member")} in view ${view.version}`, view.someVote && plural(voters, "voter"), clients && plural(clients, "client"),
+    verdict.clients && `serves ${plural(verdict.clients, "client")}`,
     ...Object.entries(troubles).map(([word, number]) => number && `${number} ${word}`),
   ].filter(Boolean).join("; ") + ".";
 }
