@@ -95,6 +95,8 @@ def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
     """
     tables = {name: build(results) for name, build in page.TABLES.items()}
     tables = {name: table for name, table in tables.items() if table.entries()}
+    if not results.of("plain").entries:  # the headline would lose most of its rows
+        tables.pop("headline", None)
     contents = {
         name: table.format() + f"\n\n{table.caption()}" * (name != "headline")
         for name, table in tables.items()

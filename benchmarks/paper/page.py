@@ -90,16 +90,13 @@ def headline(results: Results) -> Table:
     own, lossy = results.of("plain", "peers"), results.of("stability").where(experiment="loss-out")
     crashed, idle = own.where(experiment="crash"), own.where(experiment="idle")
     nodes = next(iter(own.where(experiment="bootstrap").distinct("nodes")), None)
-    formed = results.where(experiment="bootstrap", nodes=nodes, joining=RECOMMENDED)
+    formed = results.where(experiment="bootstrap", joining=RECOMMENDED)
+    start = "seconds for {} running processes to form a cluster, with three seeds and a secret"
     rows = (
         ("seconds to remove a killed tenth of {} members", crashed, "crash_seconds"),
         ("changes of the member list for that removal", crashed, "crash_views"),
         ("healthy members removed while one of {} loses 80 % of what it sends", lossy, "healthy_removed"),
-        (
-            "seconds for {} running processes to form a cluster, with three seeds and a secret",
-            formed,
-            "bootstrap_seconds",
-        ),
+        *((start, formed.where(nodes=size), "bootstrap_seconds") for size in dict.fromkeys((20, nodes))),
         ("CPU use of an idle member, % of a core", idle, "idle_cpu"),
         ("memory of a member, MB", idle, "rss_mb"),
     )

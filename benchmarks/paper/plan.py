@@ -207,7 +207,7 @@ def _separate(setup: Setup, number: int) -> Batches:
 
 def _setups(setup: Setup, number: int) -> Batches:
     here, options = replace(setup, inventory=None), {"settle": 0.5, "limit": 60}  # it needs one machine
-    for nodes, seeds in product((7,) if setup.scale.is_small else (100, 250), _SEEDS):
+    for nodes, seeds in product((7,) if setup.scale.is_small else (10, 20, 50, 100, 250), _SEEDS):
         joining = Joining(seeds, encrypt=True)
         peers = [peer for peer in _list_compared(setup) if named(peer).supports(joining)]
         yield [_bench(here, "setups", ["bootstrap"], peers, nodes, number, nodes / 4, joining, **options)], 1
@@ -467,7 +467,7 @@ PARTS = {
     "bootstrap": Part("bootstrap of 30, 100 and 200, beside kinship", _bootstrap),
     "separate": Part("bootstrap of 100 to 500 separate processes, with memberlist and kinship", _separate),
     "sizes": Part("the same for 100 to 1,000 members, with 50 in each process", _sizes),
-    "setups": Part("encrypted bootstrap of 100 and 250: one seed, three, all, and a witness", _setups),
+    "setups": Part("encrypted bootstrap of 10 to 250: one seed, three, all, and a witness", _setups),
     "one-core": Part("bootstrap of 100 and 400 separate processes on one core, with kinship", _one_core),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "slowed": Part("bootstrap and crash of 1,000 and 2,000 on one machine, with slowed timers", _slowed),

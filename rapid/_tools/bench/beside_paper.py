@@ -13,6 +13,7 @@ from rapid._tools.bench.plots import (
     Plot,
     add_legend,
     add_title,
+    choose_colour,
     create_figure,
     mark_label,
     plot_view_sizes,
@@ -196,7 +197,8 @@ def _plot_times(section: Section) -> Plot:
         place = sizes.index(cell.nodes) + (number + 0.5) * width - 0.4
         times = cell.column("bootstrap_seconds")
         height = median(times) if times else _measure_wait(cell.runs[0])
-        bar = panel.bar(place, height, 0.9 * width, color=f"C{number}", alpha=0.8 if times else 0.3)
+        colour = choose_colour(section.cells, cell)
+        bar = panel.bar(place, height, 0.9 * width, color=colour, alpha=0.8 if times else 0.3)
         if (marked := mark_label(cell.label, cells)) not in legend or times:
             legend[marked] = bar
         if times:

@@ -3,6 +3,7 @@
 import io
 import statistics
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import cycle
 from textwrap import fill
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -37,8 +38,8 @@ TIMES_OF = {
     **dict.fromkeys(FAULTS, "seconds from the beginning of the fault until another removed the faulty one"),
 }
 OVER_SIZES = {
-    "bootstrap": ("bootstrap_seconds", "bootstrap_sizes"),
-    COLD: ("bootstrap_seconds", "cpu_seconds"),
+    "bootstrap": ("bootstrap_sizes",),
+    COLD: ("cpu_seconds",),
     "crash": ("crash_seconds", "crash_views"),
     "freeze": ("crash_seconds", "crash_views"),
     "idle": ("idle_cpu", "idle_bytes", "pss_mb"),
@@ -53,6 +54,19 @@ _EVENTS = {
     "freeze": "the freeze",
     "churn": "the first restart",
 }
+FAILURES = {"crash": "killed", "freeze": "frozen"}
+_COLOURS = {
+    "rapid-embedded": "tab:blue",
+    "memberlist": "tab:orange",
+    "kinship-raised": "tab:green",
+    "zookeeper": "tab:red",
+    "rapid-voters": "tab:purple",
+    "casty": "tab:brown",
+    "pekko": "tab:pink",
+    "kinship": "tab:olive",
+    "rapid": "tab:cyan",
+}
+_SPARE_COLOURS = ("navy", "gold", "dimgray", "magenta", "teal", "maroon", "lime", "black", "salmon", "indigo")
 WIDE = 20
 """The ratio of the largest to the smallest time above which the axis is logarithmic."""
 MARKERS = "os^Dv"
@@ -61,7 +75,7 @@ _LETTER = 0.075
 
 
 def plots(section: Section) -> Iterator[Plot]:
-    """Yield every figure for which the section has data."""
+    """Yield every figure for which the section has data, except those that open the report."""
     if not section.sizes():
         return
     experiment = section.conditions.experiment
@@ -69,7 +83,8 @@ def plots(section: Section) -> Iterator[Plot]:
         yield _distributions(section, TIMES_OF[experiment])
     if any(cell.column(name) for cell in section.cells for name in OVER_SIZES.get(experiment, ())):
         yield _over_sizes(section, OVER_SIZES[experiment])
-    if experiment in BEGIN and (shown := list(_first_runs(section))):
+    is_answered = experiment in START or experiment in FAILURES
+    if experiment in BEGIN and not is_answered and (shown := list(_first_runs(section))):
         yield plot_view_sizes(shown, BEGIN[experiment], section.qualify(name_case(shown[0])))
 
 
@@ -134,7 +149,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
     caption = (
         "Medians over the successful runs, with bars from minimum to maximum;"
         f" N = {', '.join(map(str, sizes))}; {count_medians(counted)}."
-    ) + cite(section.conditions.experiment, "time")
+    )
     return Plot(render_svg(figure), " ".join([caption, *list_caveats(counted)]), "sizes")
 
 
@@ -288,10 +303,18 @@ def _first_runs(section: Section) -> Iterator[Run]:
 
 def choose_style(section: Section, cell: Cell) -> dict[str, Any]:
     """Return the style of a series, which is the same in all figures of a section. Simulations are dashed."""
-    turn, color = divmod(section.labels().index(cell.label), 10)
+    turn = section.labels().index(cell.label) // len(_SPARE_COLOURS)
+    color = choose_colour(section.cells, cell)
     if cell.runs[0].is_simulated:
-        return {"color": f"C{color}", "linestyle": "--", "markerfacecolor": "white"}
-    return {"color": f"C{color}", "linestyle": ("-", ":", "-.")[turn % 3]}
+        return {"color": color, "linestyle": "--", "markerfacecolor": "white"}
+    return {"color": color, "linestyle": ("-", ":", "-.")[turn % 3]}
+
+
+def choose_colour(cells: Sequence[Cell], cell: Cell) -> str:
+    """Return a system's own colour, or a spare one for a simulation or the system's further variants."""
+    own, spare = dict(_COLOURS), cycle(_SPARE_COLOURS)
+    systems = {one.label: one.runs[0].system for one in cells}
+    return {label: own.pop(system, None) or next(spare) for label, system in systems.items()}[cell.label]
 
 
 def _time_axis(panel: Axes, times: list[float]) -> None:

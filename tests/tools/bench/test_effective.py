@@ -78,7 +78,7 @@ def test_plots_and_rows_name_the_conditions_in_which_they_differ(store):
         for k in (5, 15):
             timed_bootstrap(store, session, 1.0, k=k)
     for section, text in zip(group(store), ("limit 30", "limit 60"), strict=True):
-        assert [text in plot.svg and "settle" not in plot.svg for plot in plots(section)] == [True] * 3
+        assert [text in plot.svg and "settle" not in plot.svg for plot in plots(section)] == [True] * 2
         assert all(text in row[1] for row in comparison.comparison(comparison.pair_series(section)))
 
 

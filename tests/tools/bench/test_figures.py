@@ -1,15 +1,18 @@
 """The captions and the labels of a report's figures."""
 
+import re
 from itertools import combinations, count
 from pathlib import Path
 
 import pytest
 
 from rapid._tools.bench.answer_plots import plot_answer
+from rapid._tools.bench.peers import PEERS
 from rapid._tools.bench.plots import plots
 from rapid._tools.bench.runs import load
 from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import FAILED, OK, Plan, Store
+from rapid._tools.bench.tables import find_title
 
 from .fakes import ORIGIN, SETTLE, crash_of_four, moment, process
 
@@ -53,13 +56,38 @@ def test_a_caption_counts_the_runs_that_its_figure_shows_of_each_system(store):
 def test_a_caption_names_the_figure_of_the_paper(store):
     bootstrap(store, "rapid", 10)
     captions = draw(store)
-    for name, number in {"time": 5, "sizes": 5, "distribution": 6, "steps": 7, "views": 7}.items():
+    for name, number in {"time": 5, "distribution": 6, "steps": 7}.items():
         assert f"the paper's figure {number}" in captions[name]
 
 
 def test_only_a_repeated_figure_is_named(store):
     crash_of_four(store, 1, "rapid", 2.0)
-    assert {name for name, text in draw(store).items() if "figure 8" in text} == {"removal", "views"}
+    assert {name for name, text in draw(store).items() if "figure 8" in text} == {"removal"}
+
+
+def test_no_figure_repeats_one_that_opens_the_report(store):
+    bootstrap(store, "rapid", 10)
+    (section,) = sections(load(store), compare_commits=False)
+    details = {plot.name: plot.svg for plot in plots(section)}
+    assert details.keys() == {"distribution", "sizes"}
+    assert find_title("bootstrap_sizes") in details["sizes"]
+    assert find_title("bootstrap_seconds") not in details["sizes"]
+
+
+def test_a_system_has_its_colour_whichever_others_are_shown(store):
+    def list_colours(draw):
+        svg = next(draw(sections(load(store), compare_commits=False)[-1])).svg
+        return {colour for colour in re.findall(r"stroke: (#\w+)", svg) if colour[1:3] != colour[3:5]}
+
+    bootstrap(store, "memberlist", 10)
+    (memberlist,) = list_colours(plot_answer)
+    assert list_colours(plots) == {memberlist}
+    for peer in PEERS:
+        bootstrap(store, peer.name, 10)
+    assert len(list_colours(plot_answer)) == len(PEERS)
+    crash_of_four(store, 1, "rapid", 2.0)
+    (rapid,) = list_colours(plot_answer)
+    assert rapid != memberlist
 
 
 @pytest.mark.slow

@@ -247,4 +247,4 @@ def test_a_legend_has_only_systems_that_ran(store, tmp_path):
     assert not list(list_exhibits([only(tmp_path / "db")]))
     missing(store, session, "memberlist")
     (section,) = sections(load(store), compare_commits=False)
-    assert ["memberlist" in plot.svg for plot in plots(section)] == [False] * 3
+    assert ["memberlist" in plot.svg for plot in plots(section)] == [False] * 2

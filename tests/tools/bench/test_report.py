@@ -77,7 +77,7 @@ def test_the_report_names_the_machine_the_code_and_missing_runs(tmp_path: Path) 
     assert "| rapid 1 | 3 | 1 | 2.50 | 3 |" in markdown
     assert "| memberlist 1 | 3 | missing |" in markdown
     captions = html.count("<figcaption>")
-    assert captions == html.count("<svg") == 5
+    assert captions == html.count("<svg") == 4
     assert html.count("1 run of each") + html.count("one run of each") == captions + 1  # and the conditions
     # a page of its own: nothing is loaded from elsewhere
     assert "<script" not in html
@@ -100,8 +100,7 @@ def test_a_cold_bootstrap_has_a_table_and_figures_of_its_own(tmp_path: Path) -> 
     html = page.read_text()
     assert html.count("seconds from the release of all joiners to a process") == 1
     assert html.count("seconds from the start of the first process to a process") == 1
-    assert "since the moment &#x27;started&#x27;" in html
-    assert html.count("<svg") == 10
+    assert html.count("<svg") == 8
 
 
 @pytest.mark.parametrize(

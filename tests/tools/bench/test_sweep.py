@@ -152,8 +152,8 @@ def test_each_variant_is_a_series_in_every_plot(store):
         timed_bootstrap(store, session, 1.0, k=k)
     timed_bootstrap(store, session, None, k=15)
     (section,) = sections(load(store), compare_commits=False)
-    distribution, sizes, views = plots(section)
-    assert all("k=5" in plot.svg and "k=15" in plot.svg for plot in (distribution, sizes, views))
+    distribution, sizes = plots(section)
+    assert all("k=5" in plot.svg and "k=15" in plot.svg for plot in (distribution, sizes))
     assert all("k=15 (1 failed)" in plot.svg for plot in (distribution, sizes))
 
 

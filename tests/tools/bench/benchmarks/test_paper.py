@@ -200,10 +200,10 @@ def test_the_tables_of_a_busy_application_keep_their_runs_apart(tmp_path, monkey
         assert row in text
 
 
-def add_times(out, part, system, times, joining=plan.ONE_SEED):
+def add_times(out, part, system, times, joining=plan.ONE_SEED, nodes=100):
     with open_store(out, part) as store:
         for number, seconds in enumerate(times, 1):
-            planned = Plan("bootstrap", system, "1", 100, number, tuple(joining.as_options().items()))
+            planned = Plan("bootstrap", system, "1", nodes, number, tuple(joining.as_options().items()))
             run = store.begin(store.session(ORIGIN), planned)
             store.end(run, OK, measurements={"bootstrap_seconds": seconds})
 
@@ -229,6 +229,15 @@ def test_a_bootstrap_has_the_same_value_in_every_table(tmp_path, name, seconds):
     assert name == "headline" or row[-1].values == [1]
 
 
+def test_the_headline_has_the_start_of_20_beside_that_of_100_and_is_not_cut_down_to_them(tmp_path):
+    for nodes in (10, 20, 100):
+        add_times(tmp_path, "setups", "rapid-embedded", [nodes], plan.RECOMMENDED, nodes)
+    (page := tmp_path / "page.md").write_text("<!-- figures: headline -->\nold\n<!-- end -->\n")
+    assert rewrite_pages(Results.read(tmp_path), [page]) == ["headline"]
+    add_times(tmp_path, "plain", "rapid-embedded", [9])
+    assert [row[1].values for row in TABLES["headline"](Results.read(tmp_path)).rows] == [[20], [100]]
+
+
 def test_a_system_that_times_out_runs_once_at_that_size_and_set_up(tmp_path, monkeypatch):
     slow, ran = {("memberlist", (250,), 3), ("rapid-embedded", (250,), "witness")}, []
     bench.configure(parser := argparse.ArgumentParser())
@@ -249,7 +258,7 @@ def test_a_system_that_times_out_runs_once_at_that_size_and_set_up(tmp_path, mon
     monkeypatch.setattr(command, "origin", lambda _: ORIGIN)
     setup = Setup(tmp_path, Scale())
     command._run_batches(list(plan_batches(setup, ["setups"], 2)), setup, ORIGIN, None)
-    assert len(set(ran)) == 20
+    assert len(set(ran)) == 50
     assert {case for case in ran if ran.count(case) == 1} == slow
     assert "| 250, witness, encrypted | not within 60 s | - | - | - |" in report(tmp_path)[0]
 
@@ -296,7 +305,7 @@ class TestPlan:
             assert str(parser.parse_args(arguments).inventory) == str(expected)
         runs = [(part, run) for part, step in steps for run in step.runs if part != "setups"]
         setups = [(step.joining, run) for part, step in steps for run in step.runs if part == "setups"]
-        assert len(setups) == len(set(setups)) == 2 * 2 * (3 * 3 + 1)
+        assert len(setups) == len(set(setups)) == 2 * 5 * (3 * 3 + 1)
         # six systems twice: four sizes of the lifecycle, four faults, a restart and the cold bootstrap;
         # then three bootstraps of two, and two rates of noise for three;
         # then the spread bootstrap of two, and seven sizes and two lasting faults of three;
