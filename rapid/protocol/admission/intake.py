@@ -47,6 +47,8 @@ class JoinBatch:
         """The seconds of this batch's longest verification. It fades while the seed keeps up."""
         self._began = inf
         self._interruptions = 0
+        self.earliest = -inf
+        """No batch ends before this time."""
         self.due = inf
 
     def quiet_time(self, crowd: int, now: float) -> float:
@@ -107,4 +109,4 @@ class JoinBatch:
         longest = settings.batch_max_delay + self._delays.lag(now)
         if self._interruptions < INTERRUPTIONS:
             longest = (longest + self._slowest) * (STRETCH + count / JOINERS_PER_DELAY)
-        self.due = min(now + quiet, self._began + longest)
+        self.due = max(self.earliest, min(now + quiet, self._began + longest))

@@ -163,6 +163,9 @@ class JoinerProbes:
         joiner.reached = True
         return (Verified(joiner),)
 
+    def at(self, endpoint: Endpoint) -> Joiner | None:
+        return self._joiners.get(endpoint)
+
     def find(self, member: Member) -> Joiner | None:
         """Return the record of this process, or None if it is not a joiner here."""
         joiner = self._joiners.get(member.endpoint)

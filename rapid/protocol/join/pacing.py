@@ -7,7 +7,7 @@ to every other. So at a first join with a long list:
    listed. A joiner's *rank* is the number of seeds before it. A *non-seed* has the last rank.
 2. The first seed broadcasts, and the others wait (see :class:`Role`). A waiter takes its *turn* to broadcast
    when no earlier seed has asked it for a while. As each asks the next running seed, only the earliest does.
-3. A seed that is in a crowd refers its waiters there, so that one view admits them all.
+3. A seed that has found a member refers its waiters there, so that one view admits them all.
 4. A candidate with an older list counts only the new seeds that ask it. So in an election, a seed that hears
    no broadcast *searches* the front of the list, a little further each time.
 
@@ -24,11 +24,12 @@ from rapid.protocol.context import Context
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import Contacts
 from rapid.protocol.join.phases import Asked, Asking
+from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.join.timeouts import wait_in_crowd
 from rapid.protocol.messages import JoinReply, JoinRequest
 
-LONG_LIST = 16
-"""With more other seeds than this, only broadcasters ask them all."""
+LONG_LIST = 5
+"""With more other seeds than this, only broadcasters ask them all. Fewer connect all pairs anyway."""
 ROUND = 3
 """A short round and the pause after it. A running seed asks again within this time and its patience."""
 SEED_WAIT, MAX_SEED_WAIT = 0.25, 4
@@ -37,9 +38,6 @@ NON_SEED_WAITS = (1.25, 1, MAX_SEED_WAIT)
 """A non-seed's waits for silent seeds in a row. If a crowd passed over a busy seed, all would get busier."""
 WAIT_PER_LAG = 100
 """Multiply a late timer or a slow refusal by this to estimate the response time on an overloaded host."""
-FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
-"""If more than ``FEW_SEEDS`` seeds all seem dead, they share a wait of ``SWEEP``. Each gets at least
-``SHORTEST_WAIT``."""
 
 
 class Role(Enum):
@@ -87,8 +85,6 @@ class JoinPacing:
         # Only the other two roles act on these.
         self._waits = iter(NON_SEED_WAITS)
         """A non-seed's waits for its next seeds."""
-        self._silent_since = inf
-        """Since when no seed of this round has answered."""
 
     # -- whom to ask
 
@@ -139,8 +135,13 @@ class JoinPacing:
             self._quiet_from = -inf  # it keeps broadcasting when a witness moves silent seeds before it
 
     def on_requested(self, request: JoinRequest, now: float) -> bool:
-        """Handle another joiner's request, and return whether it is the broadcast of the seed to wait at."""
+        """Handle another joiner's request, and return whether it comes from a seed to ask next.
+
+        That is the broadcaster to wait at, or with a short list a seed that has started since it was asked.
+        """
         seed, interval = request.sender, ROUND * self._timeout
+        if not self.is_long:
+            return self._contacts.answers.get(seed) is Answer.CLOSED
         place = self._places.get(seed, inf)
         if place >= self._rank or (request.abstains and self._context.member.votes):
             return False
@@ -150,11 +151,12 @@ class JoinPacing:
         self._broadcaster, self._broadcast_at, self._search_depth = seed, now, 0
         return True
 
-    def try_referral(self, asking: Asking, reply: JoinReply, now: float) -> bool:
-        """Wait at the peer that a reply names, and then at its sender. Return False to ignore the name."""
-        if (member := reply.referral) is None or member not in self._places or not self.is_waiting(now):
+    def try_referral(self, asking: Asking, reply: JoinReply, asked: Asked | None, now: float) -> bool:
+        """Turn to the seed that a reply names, and then to its sender. Return False to ignore the name."""
+        member = reply.referral
+        if member not in self._contacts.next_seeds or self.find_role(now) is Role.BROADCASTER:
             return False
-        if member == self._referral or asking.awaits(member):
+        if (member == self._referral and asked is not None) or asking.awaits(member):
             return False
         self._broadcaster = self._referral = member
         self.postpone(now)
@@ -183,7 +185,7 @@ class JoinPacing:
         order, is_non_seed = list(self._places), self.is_non_seed
         search_at = max(self._broadcast_at, self._searched_at) + ROUND * self._timeout + 2 * self._patience
         if self._is_electing and not is_non_seed and now > search_at:
-            self._searched_at, self._search_depth = now, self._search_depth + FEW_SEEDS
+            self._searched_at, self._search_depth = now, self._search_depth + LONG_LIST
             return order
         following = _rotate(order, int(self._draw * len(order)) if is_non_seed else self._rank)
         if self._last_heard == self._first or (is_non_seed and self._last_heard is None):
@@ -215,9 +217,8 @@ class JoinPacing:
             return min(self._patience, self._turn - now)
         if self.is_waiting(now):
             return min(self._timeout, self._turn - now)
-        is_last = not asking.round
-        wait = max(next(self._waits, MAX_SEED_WAIT) if self.is_non_seed else SEED_WAIT, float(is_last))
-        return min(wait * self._timeout, inf if is_last else self._limit_wait(now))
+        wait = next(self._waits, MAX_SEED_WAIT) if self.is_non_seed else SEED_WAIT
+        return max(wait, float(not asking.round)) * self._timeout
 
     def wait_after_answer(self, asking: Asking, reply: JoinReply, asked: Asked | None, now: float) -> float:
         """Return the time to stay with a seed that is in no cluster. It tells a crowd when that changes."""
@@ -241,14 +242,6 @@ class JoinPacing:
         is_one_of_many = self.is_non_seed or self.is_waiting(now)
         return max(0.0, until - now) if is_one_of_many and asking.pending else 0.0
 
-    def _limit_wait(self, now: float) -> float:
-        """Return the longest wait for one of many silent seeds. The first three may only be busy."""
-        seeds, self._silent_since = len(self._contacts.seeds), min(self._silent_since, now)
-        if seeds <= FEW_SEEDS or self.is_busy:
-            return inf
-        first_three = self._silent_since + sum(NON_SEED_WAITS) * self._timeout - now
-        return max(first_three, self._timeout * max(SWEEP / seeds, SHORTEST_WAIT))
-
     def on_answered(self, reply: JoinReply, asked: Asked | None, now: float) -> None:
         """Record an answer. Its request is unknown if the answer is late, or was sent unasked."""
         crowd = reply.crowd
@@ -257,7 +250,6 @@ class JoinPacing:
         self.is_busy |= bool(crowd or (reply.attempt and asked is None))
         self._waits = iter(() if crowd else NON_SEED_WAITS)
         self._expect_crowd(crowd)
-        self.reset_silence()
 
     def _expect_crowd(self, size: int) -> None:
         election = self._election
@@ -267,10 +259,6 @@ class JoinPacing:
         """Return the pause before the next seed. On a crowded machine, the first may be about to start."""
         self._waits, took = iter(NON_SEED_WAITS), now - self._unanswered.pop(seed, now)
         return WAIT_PER_LAG * took if self.is_waiting(now) else 0.0
-
-    def reset_silence(self) -> None:
-        """Wait the full time for each seed again."""
-        self._silent_since = inf
 
 
 def _rotate(peers: Sequence[Endpoint], start: int) -> list[Endpoint]:

@@ -112,7 +112,6 @@ class Target:
         self.cluster_id = cluster_id
         self.version = reply.version
         self.recent = reply.recent
-        self.gathers_at = reply.sender if reply.crowd else None
         self.observers = dict.fromkeys((reply.sender, *reply.observers))
         """The members that may report this process, the relay among them."""
         self._embargo = reply.embargo

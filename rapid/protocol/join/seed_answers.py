@@ -40,15 +40,21 @@ class SeedAnswers:
     def __init__(self) -> None:
         self._answers: dict[Endpoint, Answer | None] = {}
         self._awaited: set[Endpoint] = set()
+        self._callers: set[Endpoint] = set()
 
     def follow(self, seeds: Iterable[Endpoint]) -> None:
         """Replace the list of seeds, keeping the answers of those that remain."""
         self._answers = {seed: self._answers.get(seed) for seed in seeds}
         self._awaited.intersection_update(self._answers)
+        self._callers.intersection_update(self._answers)
 
     def on_asked(self, seed: Endpoint) -> None:
         if seed in self._answers:
             self._awaited.add(seed)
+
+    def on_requested(self, seed: Endpoint) -> None:
+        if seed in self._answers:
+            self._callers.add(seed)
 
     def record(self, seed: Endpoint, answer: Answer) -> None:
         if seed in self._answers:
@@ -66,6 +72,17 @@ class SeedAnswers:
     @property
     def are_all_silent(self) -> bool:
         return all(answer is Answer.SILENT for answer in self._answers.values())
+
+    @property
+    def are_all_starting(self) -> bool:
+        """Whether each seed has answered from outside any cluster, or has asked for one itself."""
+        return all(
+            answer is Answer.OUTSIDE or seed in self._callers for seed, answer in self._answers.items()
+        )
+
+    @property
+    def are_all_outside(self) -> bool:
+        return all(answer is Answer.OUTSIDE for answer in self._answers.values())
 
     @property
     def rule_out_members(self) -> bool:

@@ -13,6 +13,7 @@ from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.bulk_join import AT_ONCE, BulkJoin
 from rapid.protocol.admission.cohort import FANOUT
 from rapid.protocol.admission.crowd import CROWD
+from rapid.protocol.admission.joiner_probes import JoinerProbes
 from rapid.protocol.messages import Joiners, JoinReply, JoinStatus, ObserveRequest, Probe, Snapshot
 from rapid.protocol.outputs import Reply, Send
 from rapid.settings import Settings
@@ -31,7 +32,8 @@ class Process:
         """With ``others`` it is a member; ``FIRST`` is the collector if it is among them."""
         self.context = new_context(ME, Settings.lan(), Random(1), {}, **options)
         self.stats, self.replayed, self.admitted = self.context.stats, [], []
-        self.bulk = BulkJoin(self.context, lambda *arguments: self.replayed.append(arguments))
+        self.probes = JoinerProbes(self.context.settings)
+        self.bulk = BulkJoin(self.context, lambda *arguments: self.replayed.append(arguments), self.probes)
         if others:
             self.enter(Configuration.of(CLUSTER, 7, [self.context.member, *others], 10))
         for number in range(crowd):
@@ -53,7 +55,6 @@ class Process:
             cluster_id=contact and CLUSTER,
             version=version if contact else 0,
             contact=contact,
-            gathers_at=contact,
             is_seed=is_seed,
             serves=lambda asked: serves and asked.k,
             recent=True,
@@ -325,15 +326,22 @@ def test_a_joiner_that_has_given_up_takes_no_wards():
     assert (process.probed(), process.stats["late_joiners"]) == ([], 1)
 
 
-def test_a_joining_seed_refers_the_seeds_that_wait_at_it_to_its_contact():
+def test_a_joining_seed_refers_those_that_have_asked_it_to_its_contact():
     process, waiting = Process(), replace(request(0), waits=True)
     for asked in (waiting, request(2)):
         process.bulk.on_asked(asked, asked.sender, 0.5)
     assert process.bulk.refer(waiting) is None
     process.follow()
     process.run()
-    assert [one.message.referral for one in process.sent(JoinReply)] == [FIRST.endpoint]
+    assert [one.message.referral for one in process.sent(JoinReply)] == [FIRST.endpoint] * 2
     assert process.bulk.refer(waiting) == FIRST.endpoint
+
+
+def test_a_joining_seed_keeps_a_crowd_of_its_own_unless_it_waits_for_a_broadcaster():
+    process = Process(crowd=MANY)
+    process.follow()
+    assert process.bulk.refer(request(0)) is None
+    assert process.bulk.refer(replace(request(0), waits=True)) == FIRST.endpoint
 
 
 def test_a_joining_seed_keeps_a_crowd_waiting_and_names_its_cluster():

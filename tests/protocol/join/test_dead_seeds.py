@@ -1,19 +1,14 @@
-"""Dead seeds delay a join only a little, and busy seeds are not asked more often for that."""
+"""Dead seeds delay a join only a little."""
 
 import asyncio
-from collections import Counter
-from itertools import pairwise
 
 import pytest
 
-from rapid.protocol.join import pacing
-from rapid.protocol.messages import JoinRequest
 from rapid.protocol.outputs import Discover
-from rapid.simulation import Processors, World
 from rapid.testing import VirtualNetwork
 from tests.protocol.harness import at
 
-from .test_join_steps import OUTSIDE, WAIT, Joiner
+from .test_join_steps import WAIT, Joiner
 
 
 def time_requests(joiner, count):
@@ -37,31 +32,8 @@ def test_all_of_up_to_60_seeds_are_asked_within_ten_timeouts(count, is_seed, ref
     assert now < (8.5 + (not is_seed)) * WAIT
 
 
-def test_the_first_seeds_of_each_round_have_time_to_answer():
-    times = time_requests(Joiner(*range(2, 18)), 19)
-    assert times[:3] == [1.25, 2.25, 6.25]
-    assert min(after - before for before, after in pairwise(times)) == pytest.approx(3 / 16)
-    assert times[16] - times[15] == pytest.approx(4.0)
-    assert times[15] - times[14] > 4.0
-
-
-def test_five_seeds_are_never_hurried():
+def test_each_of_five_seeds_has_time_to_answer():
     assert time_requests(Joiner(*range(2, 7)), 4) == [1.25, 2.25, 6.25, 10.25]
-
-
-@pytest.mark.parametrize(("attempt", "last"), [(11, 6.4375), (1, 10.25)], ids=["prompt", "late"])
-def test_an_answer_interrupts_the_hurry_and_a_late_one_ends_it(attempt, last):
-    joiner = Joiner(*range(2, 18))
-    now = time_requests(joiner, 10)[-1]
-    joiner.hears(2, OUTSIDE, attempt, now * WAIT)
-    now += attempt == 1  # it stays with a seed that is busy
-    assert [time - now for time in time_requests(joiner, 5)] == pytest.approx([0.0, 1.25, 2.25, 6.25, last])
-
-
-def test_a_joiner_that_has_heard_of_a_crowd_never_hurries():
-    joiner = Joiner(*range(2, 18))
-    joiner.is_referred(0.1, crowd=32)
-    assert [after - before for before, after in pairwise(time_requests(joiner, 6))] == pytest.approx([4] * 5)
 
 
 @pytest.mark.parametrize(("is_seed", "seed"), [(True, 0), (False, 0), (False, 1), (False, 2)])
@@ -137,21 +109,3 @@ def test_the_result_of_a_late_look_up_is_asked_although_a_prompt_one_follows(fal
     joiner.attempt.on_discovered([at(5)])
     joiner.attempt.on_discovered([*map(at, fallback)])
     assert any(joiner.next_request()[1] == at(5) for _ in range(2))
-
-
-def test_a_mass_join_asks_busy_seeds_no_more_often_than_without_the_hurry(monkeypatch):
-    def count_requests():
-        world, sent = World(1, processors=Processors(members=1)), Counter()
-        seeds = [f"m{number}:7400" for number in range(8)]
-        world.add_members(100, seeds=seeds)
-        world.start(seeds)
-        world.expect_agreement(30.0)
-        world.set_processors(Processors(accepted=0.3, members=1))
-        world.watch(lambda sender, message: sent.update([type(message)]))
-        world.start()
-        world.expect_agreement(60.0)
-        return sent[JoinRequest]
-
-    hurried = count_requests()
-    monkeypatch.setattr(pacing, "FEW_SEEDS", 1000)
-    assert 2 * 92 < hurried <= count_requests()

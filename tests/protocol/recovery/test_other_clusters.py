@@ -119,5 +119,4 @@ def test_without_merge_a_member_that_is_alone_moves_whenever_it_finds_the_others
     world.run(2 * SETTLING_TIME * LAN.seed_probe_interval)
     world.heal()
     assert world.expect_agreement(60.0) < LAN.seed_probe_interval
-    (event,) = met(world, FIRST[1])
-    assert event.merging
+    assert met(world, FIRST[1])[-1].merging  # a non-seed's probe may have come first
