@@ -183,7 +183,7 @@ class MemberControl:
         }
 
 
-async def _run_on_library_loop[T](coroutine: Coroutine[Any, Any, T], run: MemberRun) -> T:
+async def _run_on_library_loop[T](coroutine: Coroutine[Any, Any, T], run: MemberRun | ClientRun) -> T:
     # that loop ends with its last member, and then runs nothing
     with suppress(TimeoutError, RuntimeError):
         async with asyncio.timeout(3 * ASKING_TIMEOUT):

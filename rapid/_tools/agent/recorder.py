@@ -23,6 +23,7 @@ class Recorder:
         default = WindowedDetector(settings.detector_window, settings.detector_failures)
         name = getattr(detector, "__name__", None) or repr(detector or default)
         self.history = ViewHistory(settings.k, name, cluster._feed.journal.planned_stops)
+        self.history.hears_alerts = not cluster._options.client
         self.events = Events()
         self._alerts: list[Report] = []
 

@@ -52,6 +52,8 @@ class ViewHistory:
         """The state of the member after the changes so far."""
         self.changes: deque[Report] = deque(maxlen=VIEWS)
         """The latest changes, in order."""
+        self.hears_alerts = True
+        """False for a client, which therefore cannot tell a restart from a move to a new cluster."""
         self.workers = Workers()
         self._removals: deque[dict[str, Any]] = deque(maxlen=REMOVALS)
         self._alerts: dict[Origin, list[tuple[float, Alert]]] = {}
@@ -233,7 +235,7 @@ class ViewHistory:
             if removal.endpoint not in view:
                 self._since.pop(removal.endpoint, None)
         for endpoint in [endpoint for endpoint in self._behind if endpoint in view]:
-            self._behind.pop(endpoint)["outcome"] = "moved"
+            self._behind.pop(endpoint)["outcome"] = "moved" if self.hears_alerts else "replaced"
 
     def _add_removal(
         self,

@@ -201,6 +201,9 @@ async def test_a_server_counts_its_clients_which_say_when_they_have_no_view(flee
         server.kill()
         await header(page, "No current view", address)
         await text(page, "#summary", "")
+        await start(fleet, "--listen", address)
+        await contains(page, "#changes", f"restarted, or moved to a new cluster {address}")
+        await expect(page.locator("#in-flight")).to_be_hidden()
 
 
 async def test_a_failure_from_before_the_page_stays_until_the_address_leaves():

@@ -103,7 +103,7 @@ function condition(member) {
   if (view.failed.includes(member.endpoint)) return ["failed", "failed", ": no working observer reaches it"];
   if (report?.alerts.some(alert => alert.status === "leaving")) return ["reported", "leaving", ""];
   if (report) return ["reported", "reported", ` by ${reportedBy(report)}`];
-  return member.sick ? ["sick", "sick", `: ${isolated(member.sick)}`] : ["", "working", ": no observer reports it"];
+  return member.sick ? ["sick", "sick", `: ${isolated(member.sick)}`] : ["", "in the view", verdict.client ? "" : ": no observer reports it"];
 }
 
 function reportedBy(report) {

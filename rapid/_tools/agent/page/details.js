@@ -5,7 +5,7 @@ let explained = "";   // identifies the explanation that is shown
 
 function drawDetails() {
   byId("member").hidden = selected === null;
-  byId("in-flight").hidden = selected !== null;  // the member needs the space
+  byId("in-flight").hidden = selected !== null || verdict?.client;  // the member needs the space; a client hears no reports
   if (selected === null) return;
   const index = position(selected), member = view.members[index];
   put("member-title", selected);
