@@ -16,12 +16,13 @@ import pytest
 from cryptography import x509
 from structlog.testing import capture_logs
 
-from rapid import TLS, Cluster, Settings, SettingsError, TLSError
+from rapid import TLS, Cluster, JoinError, Settings, SettingsError, TLSError
 from rapid._member.transport.tls import Material, load
 from rapid._member.transport.tls.credentials import Credentials
 from rapid._member.transport.tls.secret import parse_secrets
 from tests.support.joining import fail_to_join
 from tests.support.library_loop import on_library_loop
+from tests.support.ports import free_port
 from tests.support.processes import run_command, run_python
 from tests.support.waiting import until
 
@@ -318,3 +319,13 @@ def test_a_strict_verifier_accepts_the_certificates(tmp_path):
     (ca := tmp_path / "ca").write_bytes(load(TLS.from_secret(NEW, OLD)).ca)
     (member := tmp_path / "member").write_bytes(load(TLS.from_secret(OLD)).certificate)
     assert run_command("openssl", "verify", "-x509_strict", "-CAfile", str(ca), str(member)).returncode == 0
+
+
+@pytest.mark.parametrize("client", [False, True])
+async def test_the_error_of_a_join_with_a_wrong_secret_begins_with_that_cause(client):
+    async with Cluster("127.0.0.1:0", tls=TLS.from_secret(OLD)) as seed:
+        options = {"tls": TLS.from_secret(NEW), "settings": Settings.local(join_timeout=3)}
+        seeds = [f"127.0.0.1:{free_port()}", seed.endpoint]
+        with pytest.raises(JoinError) as raised:
+            await Cluster("127.0.0.1:0", seeds=seeds, client=client, **options).start()
+    assert "the secrets differ" in str(raised.value).partition(";")[0]
