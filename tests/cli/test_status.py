@@ -59,6 +59,26 @@ async def members(count, settings=LOCAL, **options):
         yield first, *others
 
 
+async def test_without_an_address_the_commands_ask_the_seeds(status, monkeypatch, capsys):
+    async def list_members(*arguments):
+        return await asyncio.to_thread(main, ["members", *arguments]), capsys.readouterr().out
+
+    nobody = f"127.0.0.1:{free_port()}"
+    async with members(2) as (a, b), members(1) as (other,):
+        monkeypatch.setenv("RAPID_SEEDS", f"{a.endpoint}, {b.endpoint}")
+        for arguments, size in (((), 2), ((other.endpoint,), 1)):
+            code, report = await status(*arguments, "--json")
+            assert (code, len(report["members"])) == (0, size)
+            code, printed = await list_members(*map(str, arguments), "--json")
+            assert (code, json.loads(printed)["size"]) == (0, size)
+        assert await list_members("--admin", nobody) == (3, "")
+        monkeypatch.setenv("RAPID_ADMIN", nobody)
+        assert await list_members() == (3, "")
+    monkeypatch.delenv("RAPID_ADMIN")
+    monkeypatch.setenv("RAPID_SEEDS", "no port")
+    assert ((await status())[0], (await list_members())[0]) == (2, 2)
+
+
 async def test_members_under_a_secret_answer_only_who_has_it(status, monkeypatch, tmp_path):
     secret = secrets.token_hex(32)
     (tmp_path / "secret").write_text(secret)
