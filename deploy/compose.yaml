@@ -5,7 +5,7 @@
 services:
   shop:
     build: {context: .., dockerfile: deploy/Containerfile}
-    entrypoint: [python, /opt/example/replica.py]
+    entrypoint: [tini, --, python, /opt/example/replica.py]
     environment:
       # Docker resolves the name of a service to all its running containers
       RAPID_SEED_DNS: shop:7400

@@ -54,7 +54,7 @@ spec:
       containers:
         - name: shop
           image: example.org/rapid-agent:0.14.0.dev0
-          command: [python, /opt/example/replica.py]
+          command: [tini, --, python, /opt/example/replica.py]
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}

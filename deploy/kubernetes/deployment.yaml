@@ -76,7 +76,7 @@ spec:
       containers:
         - name: shop
           image: example.org/rapid-agent:0.14.0.dev0
-          command: [uvicorn, "web:app", --app-dir=/opt/example]
+          command: [tini, --, uvicorn, "web:app", --app-dir=/opt/example]
           # An empty host includes loopback, to which kubectl port-forward connects.
           args: [--host=, --timeout-graceful-shutdown=10, --no-access-log]
           env:

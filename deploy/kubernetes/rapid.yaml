@@ -188,7 +188,7 @@ spec:
       containers:
         - name: application
           image: example.org/rapid-agent:0.14.0.dev0
-          command: [python, /opt/example/application.py]
+          command: [tini, --, python, /opt/example/application.py]
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}

@@ -81,7 +81,7 @@ def end_soon() -> None:
 
 
 def outlast_other_processes() -> None:
-    """As PID 1, wait up to ``LINGER`` seconds until no other process runs in this container.
+    """As PID 1 or its command, wait up to ``LINGER`` seconds until no other process runs in this container.
 
     When PID 1 exits, the kernel kills all others. One of them may be the ``preStop`` hook that has just asked
     this agent to leave, and Kubernetes would report that hook as failed.
@@ -89,11 +89,14 @@ def outlast_other_processes() -> None:
     if sys.platform == "win32":
         return
     deadline = time.monotonic() + LINGER
-    while os.getpid() == 1 and time.monotonic() < deadline:
+    is_main = os.getpid() == 1
+    with suppress(OSError), open("/proc/1/cmdline", "rb") as first:  # an init such as tini exits with us
+        is_main |= os.getppid() == 1 and first.read().endswith(os.fsencode("\0".join([*sys.argv[1:], ""])))
+    while is_main and time.monotonic() < deadline:
         with suppress(ChildProcessError):
             os.waitpid(-1, os.WNOHANG)
         try:
-            if not any(name.isdigit() and name != "1" for name in os.listdir("/proc")):
+            if not any(name.isdigit() and int(name) not in (1, os.getpid()) for name in os.listdir("/proc")):
                 return
         except OSError:
             pass  # without /proc, wait for the whole time

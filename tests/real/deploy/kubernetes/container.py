@@ -106,6 +106,8 @@ class Container:
         return True
 
     def freeze(self) -> None:
+        for child in Path(f"/proc/{self._pid}/task/{self._pid}/children").read_text().split():
+            os.kill(int(child), signal.SIGSTOP)  # the program, if PID 1 is an init
         self._send(signal.SIGSTOP)
 
     def kill(self) -> None:
