@@ -248,6 +248,32 @@ def test_further_contexts_run_while_the_member_does():
     assert events == [(name, True) for name in "abccba"]
 
 
+def test_a_named_context_gets_the_earlier_ones_that_it_requires():
+    events = []
+
+    @asynccontextmanager
+    async def hold(cluster, value="db"):
+        yield value
+        events.append(value)
+
+    live = lifespan(
+        lambda: rapid.Cluster("127.0.0.1:0"),
+        db=hold,
+        cache=lambda cluster, db="own": hold(cluster, db),
+        job=lambda db, *, cache: hold(db, f"job on {cache}"),
+        report=lambda cluster, job, db: hold(cluster, f"{job} and {db}"),
+    )
+    with TestClient(FastAPI(lifespan=live)):
+        pass
+    assert events == ["job on own and db", "job on own", "own", "db"]
+
+
+@pytest.mark.parametrize("job", [lambda cluster, db: None, lambda cluster, job: None, "text"])
+def test_a_context_that_needs_no_earlier_one_by_that_name_is_refused(job):
+    with pytest.raises(rapid.SettingsError, match="contexts"):
+        lifespan(rapid.Cluster.from_environment, job=job, db=lambda cluster: None)
+
+
 def test_a_context_that_fails_ends_the_member():
     cluster = Cluster(ANY, settings=LOCAL)
     app = FastAPI(lifespan=lifespan(lambda: cluster, lambda cluster: 1 / 0))

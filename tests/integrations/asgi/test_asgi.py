@@ -176,7 +176,7 @@ async def test_requests_reach_the_owner_whole_and_follow_its_state(rapid_network
 
 @pytest.mark.slow
 async def test_websockets_and_streams_go_to_the_owner_and_end_with_its_shard(rapid_network: Network) -> None:
-    async with replicas(rapid_network) as (a, b):
+    async with replicas(rapid_network, redirect=True) as (a, b):
         path, accept = f"/t/{b.key}", [(b"accept", b"text/event-stream")]
         for refused, location in (
             (a.connect("websocket", path), f"ws://b:8000{path}?q=1"),

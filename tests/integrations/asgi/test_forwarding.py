@@ -296,8 +296,15 @@ async def test_malformed_frames_are_counted(network, caplog):
 
 
 @virtual
-async def test_a_redirect_leads_to_another_server_or_is_not_made(network):
+async def test_by_default_no_client_learns_the_owners_url(network):
     async with replicas(network) as (a, b):
+        assert (await connect(a, "websocket", f"/t/{b.key}").next())["type"] == "websocket.accept"
+        assert (await connect(a, "http", f"/t/{b.key}/events", EVENTS).next())["status"] == 200
+
+
+@virtual
+async def test_a_redirect_leads_to_another_server_or_is_not_made(network):
+    async with replicas(network, redirect=True) as (a, b):
         path = f"/t/{b.key}"
         rooted = {"root_path": "/my api", "raw_path": f"/my%20api{path}/a%2Fb".encode()}
         start = await connect(a, "http", f"/my api{path}/a/b", EVENTS, **rooted).next()
@@ -318,7 +325,7 @@ async def test_a_redirect_leads_to_another_server_or_is_not_made(network):
 
 @virtual
 async def test_a_redirect_replaces_a_wildcard_by_the_owners_host_and_warns_of_loopback(network):
-    async with replicas(network) as (a, b):
+    async with replicas(network, redirect=True) as (a, b):
         path, host = f"/t/{b.key}", b.cluster.endpoint.host
 
         async def find_location(url):
