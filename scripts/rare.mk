@@ -96,7 +96,7 @@ failover: $(VENV)/.installed-failover
 # CHANNELS_REDIS=... is a clone of its repository, in place of a download
 ## chats behind nginx with real clients, killed workers, and the tests of channels_redis
 web: $(VENV)/.installed-web
-	@.ci/need nginx:nginx-light chromium:chromium
+	@.ci/need nginx:nginx-light chromium:chromium ip:iproute2 tini:tini
 	$(BIN)/python -m pytest -m web --timeout 600 $(PYTEST_FLAGS) tests/real/web
 	$(BIN)/python -m tests.real.web.channels_redis $(CHANNELS_REDIS)
 
@@ -125,7 +125,7 @@ postgres: $(VENV)/.installed-dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
 	@.ci/need pgbouncer:pgbouncer
 	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/features/work/test_shared_pools.py tests/features/work/test_libraries.py \
-		tests/repo/docs/test_fencing.py tests/repo/examples/test_invoices.py
+		tests/repo/docs/test_fencing.py tests/repo/examples/test_invoices.py tests/repo/examples/test_tenants.py
 
 # OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
 ## calls on real processes under faults, checked by Porcupine; needs Go 1.27, and root on Linux
@@ -272,7 +272,7 @@ $(OPENSSH)/.installed:
 	@touch $@
 
 kubernetes-servers: $(KUBERNETES)/.installed-with-dns
-	@.ci/need ip:iproute2 nft:nftables
+	@.ci/need ip:iproute2 nft:nftables tini:tini
 
 $(KUBERNETES)/.installed-with-dns:
 	@test -n "$(CONDA)" || { echo "the control plane comes from conda-forge: install micromamba, mamba or conda" >&2; exit 1; }

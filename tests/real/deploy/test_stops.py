@@ -309,7 +309,7 @@ SERVERS = {
     "cache": cache,
     "datastore": datastore,
     "fastapi": partial(replicas, quote("fastapi", "def ask_owner"), "web", "GET", "/users/{}"),
-    "tenants": partial(replicas, "from examples.tenants import app", "tenants", "POST", "/tenants/{}"),
+    "tenants": partial(replicas, quote("../tutorial", "add_middleware"), "tenants", "POST", "/tenants/{}"),
     "orders": partial(
         replicas,
         "from examples.sharded_orders import app",

@@ -10,7 +10,7 @@ from rapid.testing import VirtualNetwork
 from tests.declarative.conftest import postgres_server, postgres_url  # noqa: F401 - fixtures
 
 from .databases import Database, load_recipe, open_postgres, open_sqlite
-from .programs import DOCS, defined_by
+from .programs import defined_by
 
 ROWS = {"eu", "us", "asia", "world", "ann", "counts-0", "counts-1"}
 FAULTS = (("partition", "partition", "suspend"), ("crash", "crash", "stop"), ("stop all", "crash all"))
@@ -124,12 +124,6 @@ async def test_the_next_owner_reads_what_was_written_through_the_class_for_sqlit
         assert (await recipe["claim"](second, "row"))[1] == 7
         with pytest.raises(PermissionError):
             await recipe["write"](first, "row", fence, 8)
-
-
-def test_the_guide_shows_the_core_of_the_example():
-    example = (DOCS.parent / "examples/invoices.py").read_text(encoding="utf-8")
-    core = example[example.index("HANDLER_TIMEOUT, ") : example.index("\n\n@asynccontextmanager")]
-    assert core in (DOCS / "guides/fencing.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.postgres

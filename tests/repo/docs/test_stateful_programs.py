@@ -218,12 +218,7 @@ class Counters(Program):
 
 class Tenants(Counters):
     async def start(self):
-        def create_app(member):
-            guide = defined_by("tutorial.md", "add_middleware")
-            guide["app"].router.lifespan_context = guide["lifespan"](member)
-            return guide["app"]
-
-        await self.serve(create_app)
+        await self.serve(defined_by("tutorial.md", "add_middleware")["create_app"])
 
     async def serve(self, create_app):
         def remember(cluster):

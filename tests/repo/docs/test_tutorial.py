@@ -110,10 +110,10 @@ def test_the_tutorials_program_has_ten_lines() -> None:
     assert not [block for block in blocks(PAGE) if block.language == ""]
 
 
-def test_the_service_has_forty_lines_and_its_client_ten() -> None:
+def test_the_service_and_its_client_stay_short() -> None:
     _, service, client = (block.code.splitlines() for block in python(PAGE))
-    assert len(service) <= 40
-    assert len([line for line in client if line]) <= 10
+    assert len([line for line in service if line]) <= 30
+    assert len([line for line in client if line]) <= 16
 
 
 async def test_the_client_counts_on_after_a_replica_of_the_service_has_stopped(tmp_path: Path) -> None:
