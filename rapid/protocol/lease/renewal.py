@@ -4,13 +4,13 @@ All members order the voters alike, and a voter that is asked becomes a *keeper*
 ask the first voter, so that it queries the others once for all. While no answer comes, a member goes on like
 this, with times as fractions of a lease, counted from the grants of its present one:
 
-====  ======================================================================================================
-0.24  It asks the first voter, and its *stand-in*: another keeper that has served it last.
-0.34  Each ``STEP`` adds the next voter. Unless a keeper has answered lately, this member may be cut off from
-      them, so it also asks one neighbour to pass its own lease on (``relay.py``).
-0.60  The *last call* adds the remaining voters at once, and asks ``RELAYS`` neighbours instead of one.
-0.80  The work is cancelled. The member keeps asking, at longer and longer intervals.
-====  ======================================================================================================
+=========  ====  ===========================================================================================
+FIRST      0.24  It asks the first voter, and its *stand-in*: another keeper that has served it last.
+WIDENING   0.34  Each ``STEP`` adds the next voter. Unless a keeper has answered lately, this member may be
+                 cut off from them, so it also asks one neighbour to pass its own lease on (``relay.py``).
+LAST_CALL  0.60  It adds the remaining voters at once, and asks ``RELAYS`` neighbours instead of one.
+EXPIRED    0.80  The work is cancelled. The member keeps asking, at longer and longer intervals.
+=========  ====  ===========================================================================================
 
 A member never has to tell a slow keeper from a dead one: whoever answers first serves it. It stops at the
 first ``KEEPERS`` voters, so a delay can multiply the load only by that number. Only while it hears nothing
@@ -21,6 +21,7 @@ A member that begins late, after a pause or a view change, asks the neighbours a
 call a moment later. It spares itself that moment if it was already waiting in vain in the last view.
 """
 
+from enum import Enum, auto
 from functools import cached_property
 from math import inf
 
@@ -40,6 +41,15 @@ MOMENT, LONGEST_PAUSE = 0.035, 0.5
 """The bounds of the pause between two attempts after the last call, as fractions of a lease."""
 FEW, MANY = 8, 100
 """Beyond ``FEW`` members, a keeper takes noticeable time to answer all. Waits grow for ``MANY`` more."""
+
+
+class Phase(Enum):
+    """The rows of the table above."""
+
+    FIRST = auto()
+    WIDENING = auto()
+    LAST_CALL = auto()
+    EXPIRED = auto()
 
 
 def measure_crowd(view: Configuration) -> float:
@@ -90,29 +100,39 @@ class Renewal:
 
         ``is_excused``: the voters are known to grant nothing at present, so more keepers would not help.
         """
-        is_last_call = until - LAST_CALL * self._duration <= now < until
-        lately = now - LONGEST_ROUND * self._duration
+        phase, lately = self._find_phase(now, until), now - LONGEST_ROUND * self._duration
         is_heard = max(self._queried_at, self._answered_at) > lately
         if not self.attempts:
-            self._began, self._reach, self._was_paused = now, 1, due < lately
-            if self._follows_silence and is_last_call and not is_heard:
-                self._reach = MOST_KEEPERS
-            self._follows_silence = False
+            is_overdue = phase is Phase.LAST_CALL and self._follows_silence and not is_heard
+            self._reach = MOST_KEEPERS if is_overdue else 1
+            self._began, self._was_paused, self._follows_silence = now, due < lately, False
         elif not is_excused:
-            limit = KEEPERS if is_heard and not (self._was_paused and is_last_call) else MOST_KEEPERS
-            self._reach = limit if is_last_call else min(self._reach + 1, limit)
-        if now >= until:
+            self._reach = self._widen(phase, is_heard=is_heard)
+        if phase is Phase.EXPIRED:
             self._reach, self.stand_in = min(self._reach, KEEPERS), None
         wanted = self._keepers[: self._reach] if self._reach > 1 else [self._view.first_voter]
         wanted += [self.stand_in] if self.stand_in else []
         relays = []
-        if (self.attempts or is_last_call) and self._answered_at <= lately:
-            relays = self._order_relays(wanted)[: RELAYS if is_last_call else 1]
+        if (self.attempts or phase is Phase.LAST_CALL) and self._answered_at <= lately:
+            relays = self._order_relays(wanted)[: RELAYS if phase is Phase.LAST_CALL else 1]
         self.attempts += 1
         # a keeper that was asked lately may still be working on that request
         keepers = [one for one in dict.fromkeys(wanted) if self._asked.get(one, -inf) <= lately]
         self._asked.update(dict.fromkeys(keepers, now))
         return keepers, relays
+
+    def _find_phase(self, now: float, until: float) -> Phase:
+        if now >= until:
+            return Phase.EXPIRED
+        if now >= until - LAST_CALL * self._duration:
+            return Phase.LAST_CALL
+        return Phase.WIDENING if self.attempts else Phase.FIRST
+
+    def _widen(self, phase: Phase, *, is_heard: bool) -> int:
+        """Return how many keepers a repeated attempt includes. ``is_heard``: one has been in touch lately."""
+        if phase is Phase.LAST_CALL:
+            return KEEPERS if is_heard and not self._was_paused else MOST_KEEPERS
+        return min(self._reach + 1, KEEPERS if is_heard else MOST_KEEPERS)
 
     def _order_relays(self, keepers: list[Endpoint]) -> list[Endpoint]:
         """Return the next neighbours in turn. Those without a vote come first, then those that never keep."""
