@@ -258,7 +258,8 @@ class JoinPacing:
     def wait_after_failure(self, seed: Endpoint, now: float) -> float:
         """Return the pause before the next seed. On a crowded machine, the first may be about to start."""
         self._waits, took = iter(NON_SEED_WAITS), now - self._unanswered.pop(seed, now)
-        return WAIT_PER_LAG * took if self.is_waiting(now) else 0.0
+        # its broadcast will end the pause, but does not reach a non-seed
+        return WAIT_PER_LAG * took if self.is_waiting(now) and not self.is_non_seed else 0.0
 
 
 def _rotate(peers: Sequence[Endpoint], start: int) -> list[Endpoint]:
