@@ -275,13 +275,13 @@ def test_a_request_for_another_process_is_not_reported(message: Message, reason:
 
 
 @pytest.mark.parametrize("voters", [(0,), (1,), (0, 1), (0, 1, 2)])
-def test_a_voter_reports_its_own_wishes_unless_all_vote_in_a_full_mesh(voters: tuple[int, ...]) -> None:
+def test_a_voter_reports_its_own_wishes(voters: tuple[int, ...]) -> None:
     insider = Insider(view_of(3, voters))
     me = insider.node.member
     insider.node.update(1.0, metadata=ZONE)
     insider.node.leave(1.0)
     own = [(replace(me, metadata=ZONE), Status.UPDATED, ALL_RINGS), (me, Status.LEAVING, ALL_RINGS)]
-    assert insider.reports() == (own if voters in [(0,), (0, 1)] else [])
+    assert insider.reports() == (own if 0 in voters else [])
 
 
 def test_updates_are_asked_for_one_after_the_other_until_a_view_has_the_last() -> None:
@@ -290,9 +290,8 @@ def test_updates_are_asked_for_one_after_the_other_until_a_view_has_the_last() -
     for wanted in (first, second):
         insider.node.update(1.0, metadata=wanted.metadata)
     for wanted in (first, second):
+        assert insider.reports() == [(wanted, Status.UPDATED, ALL_RINGS)]
         decide(insider, Cut.of(updated=[wanted]))
-    asked = [(request.version, request.member) for _, request in insider.sent(UpdateRequest)]
-    assert asked == [(7, first), (8, second)]
     assert (insider.node.member, insider.node.wanted) == (second, None)
 
 

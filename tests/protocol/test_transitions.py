@@ -67,7 +67,8 @@ def test_a_joiner_that_is_admitted_while_it_leaves_asks_for_its_removal() -> Non
     process = observed()
     process.node.leave(0.0)
     admit(process, 0.1)
-    assert process.sent(Leaving)[-1][1].version == 7
+    process.run(0.5)
+    assert process.node.epoch.detector.leaving == [at(0)]
 
 
 def test_a_member_that_leaves_ends_when_it_is_the_last_one() -> None:
@@ -134,7 +135,9 @@ def test_a_member_that_leaves_during_a_merge_tells_both_clusters(admitted: bool)
     process.node.leave(1.0)
     assert process.node.joining_id is None
     assert view(process.node).cluster_id == (ELSEWHERE if admitted else HERE)
-    assert {leaving.cluster_id for _, leaving in process.sent(Leaving)} == {HERE, ELSEWHERE}
+    assert {leaving.cluster_id for _, leaving in process.sent(Leaving)} == {HERE if admitted else ELSEWHERE}
+    process.run(1.5)
+    assert process.node.epoch.detector.leaving == [at(0)]
 
 
 def test_a_merge_fails_when_the_other_cluster_refuses() -> None:

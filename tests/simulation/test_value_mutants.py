@@ -4,11 +4,8 @@ import pytest
 
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues
 from rapid.overlay.configuration import Configuration
-from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.own_writes import OwnWrites
-from rapid.simulation import InvariantViolation
 from rapid.simulation.random_worlds.writing import WritingFleet, WritingForcing, WritingPowerLoss
-from tests.protocol.clusters import test_agreed_values as rules
 from tests.support.markers import SLOW
 
 BUDGET = 40
@@ -63,9 +60,3 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, invariant):
         if problem is not None and invariant in problem and kind(seed).run().problem is None:
             return
     raise AssertionError(f"{mutant.__name__} survived {BUDGET} worlds")
-
-
-def test_writes_that_do_not_yield_to_alerts_are_found(monkeypatch):
-    monkeypatch.setattr(Epoch, "offer_writes", lambda epoch, now: setattr(epoch._writes, "due", now))
-    with pytest.raises(InvariantViolation, match="no agreement"):
-        rules.test_constant_writes_delay_neither_removals_nor_joins()

@@ -72,12 +72,10 @@ class Departures:
         if cut is not None:
             self._follow(cut, now)
         self._awaited = [] if cut is None else self._find_awaited(cut)
-        # among few voters, most observe the leaver: their reports are on the way, and no probe is needed
-        wait = self._settings.gossip_interval if 2 * len(self._awaited) <= self._settings.k else 0.0
         if not self._awaited:
             self.due = inf
         elif self.due == inf:
-            self.due = now + wait
+            self.due = now
         return not self._awaited
 
     def pass_over_heirs(self, now: float) -> bool:
@@ -103,7 +101,7 @@ class Departures:
         if cut.removed != self._removed and now > self._heard_since + self._settings.probe_timeout / 2:
             self._heard, self._heard_since, self._repeats, self.due = {self._me}, now, 0, now
         heirs = list_heirs(self._configuration, cut)
-        if heirs != self._heirs and heirs:  # a non-voter sends no report that could spare the probe
+        if heirs != self._heirs and heirs:  # the new heir has not been probed yet
             self._repeats, self.due = 0, now
         self._removed, self._heirs = cut.removed, heirs
 

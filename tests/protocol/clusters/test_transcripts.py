@@ -106,7 +106,7 @@ def fast_round_that_fails() -> Recording:
 
 
 def leave() -> Recording:
-    """m2 asks its observers to report it as LEAVING, and votes for its own removal. It ends once it sees that
+    """m2 reports itself as LEAVING, and votes for its own removal. It ends once it sees that
     another member knows of the decision. Where three members remove one, a classic round starts at once,
     since the fast one needs the vote of all three; here it wins all the same."""
     recording = Recording(3, 0, 1, 2)

@@ -100,8 +100,8 @@ def test_where_all_vote_nobody_has_to_be_notified_of_a_failure() -> None:
 
 
 def test_two_voters_notify_a_member_that_leaves() -> None:
-    view = members(8)
-    assert whom_voters_notify(view, Cut.of([removal(view, 3, left=True)])) == {at(3): 2}
+    view = members(8, 5)
+    assert whom_voters_notify(view, Cut.of([removal(view, 3, left=True)]))[at(3)] == 2
 
 
 def test_one_voter_notifies_each_member_without_a_vote() -> None:

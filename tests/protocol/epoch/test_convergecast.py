@@ -347,17 +347,6 @@ def test_while_leases_wait_for_the_decision_stalled_votes_are_flooded_soon(endpo
     assert member.context.stats["flood_causes:lease"] == 1
 
 
-def test_a_keeper_that_misses_many_voters_floods_the_votes_but_not_the_alerts():
-    member = Proband(DEPUTY)
-    member.receive(1.0, alerts=(leaving(member.others[0]),))
-    member.epoch.on_voters_silent(1.0)
-    assert member.epoch.collecting
-    member = lease_and_propose(DEPUTY)
-    member.epoch.on_voters_silent(1.0)
-    assert next(at for at, _, batch in member.run(2.0) if not batch.collected) == 1.0
-    assert member.context.stats["flood_causes:lease"] == 1
-
-
 def test_while_leases_wait_a_root_that_gets_votes_keeps_its_observers_from_flooding():
     root, deputy = lease_and_propose(ROOT), lease_and_propose(DEPUTY)
     for step in range(1, 9):

@@ -82,17 +82,15 @@ def test_the_voter_of_a_released_seat_returns_as_a_new_member() -> None:
 def fail_to_leave(workers=2):
     """Have one of two voters leave while the other restarts."""
     world, (stays, leaves), _ = cluster(2, workers)
-    requests = []
-    world.watch(lambda _, message: isinstance(message, Leaving) and requests.append(message))
     world.restart(stays, after=7.0)
     world.leave(leaves)
     world.run(20.0)
     assert not world.processes_of(leaves)[-1].ended_by.agreed
-    return world, stays, leaves, requests
+    return world, stays, leaves
 
 
 def test_a_leave_that_nobody_agreed_to_can_be_repeated() -> None:
-    world, stays, leaves, _ = fail_to_leave()
+    world, stays, leaves = fail_to_leave()
     world.restart(leaves)
     world.run(20.0)
     assert not world.processes_of(stays)[-1].quorum_lost
@@ -105,7 +103,9 @@ def test_a_leave_that_nobody_agreed_to_can_be_repeated() -> None:
 
 def is_removed_by_an_old_request():
     """A removal as "left" waits for no lease, and the next process may hold one."""
-    world, stays, leaves, (request, *_) = fail_to_leave(workers=0)  # else it would report itself
+    world, stays, leaves = fail_to_leave(workers=0)
+    old = world.newest
+    request = Leaving(leaves, old.member(leaves).node_id, old.cluster_id, old.version)
     world.restart(leaves)
     world.run(20.0)
     world.update(leaves, metadata={"in": "a later version"})

@@ -76,8 +76,7 @@ def test_silent_voters_are_probed_with_a_backoff_until_the_wait_ends():
     departures = voter_of(3)
     departures.permit(LEAVE, 1.0)
     departures.permit(LEAVE, 1.01)
-    assert departures.due == 1.0 + LAN.gossip_interval
-    assert not departures.wake(1.01)
+    assert departures.due == 1.0
     for doublings in range(8):
         now = departures.due
         assert departures.wake(now) == [named(2).endpoint]
@@ -94,13 +93,6 @@ def test_the_only_voter_leaves_at_once_and_a_voter_waits_for_its_only_successor(
     assert not departures.permit(mine, 1.0)
     departures.on_heard(named(1).endpoint)
     assert departures.permit(mine, 1.0)
-
-
-def test_many_silent_voters_are_probed_at_once():
-    for voters, wait in ((7, LAN.gossip_interval), (8, 0.0)):
-        departures = voter_of(voters)
-        departures.permit(LEAVE, 1.0)
-        assert departures.due == 1.0 + wait
 
 
 def test_the_request_of_another_voter_needs_new_answers():

@@ -49,6 +49,11 @@ class Alone:
         self.sent: list[tuple[float, Send]] = []
         self.joiners: list[Member] = []
 
+    @classmethod
+    def first_voter(cls, size: int = 10) -> Alone:
+        """Return the member whose turn to propose requests comes first."""
+        return cls(size, me=[at(number) for number in range(size)].index(cls(size).view.voters[0]))
+
     def enter_next_epoch(self, now: float) -> None:
         """Follow a view that changes no member, and forget what was sent and reported so far."""
         previous, self.view = self.epoch, self.view.apply(Cut.of(updated=[self.member(0)]))

@@ -292,8 +292,8 @@ def test_the_leave_of_a_voter_is_proposed_once_a_staying_voter_is_heard_from(hea
     alone = Alone(3)
     cut = Cut.of([Removal(at(1), alone.member(1).node_id, left=True)])
     alone.hears(0.0, alerts=(alone.down(1)._replace(status=Status.LEAVING),))
-    alone.run(LAN.gossip_interval)
-    assert alone.probed(numbered=True) == [(LAN.gossip_interval, at(2))]
+    alone.run(0.4)
+    assert [voter for _, voter in alone.probed(numbered=True)] == [at(2)]
     assert alone.epoch.agreement.proposal is None
     if heard_by == "gossip":
         alone.hears(sender=2)
@@ -307,8 +307,9 @@ def test_the_leave_of_a_voter_is_proposed_once_a_staying_voter_is_heard_from(hea
 def test_the_demotion_of_a_voter_waits_likewise():
     alone = Alone(3)
     alone.hears(0.0, alerts=(Alert(None, replace(alone.member(1), votes=False), Status.UPDATED, ALL),))
+    alone.run(0.4)
     assert alone.epoch.agreement.proposal is None
-    alone.hears(0.0, sender=2)
+    alone.hears(0.4, sender=2)
     assert alone.epoch.agreement.proposal is not None
 
 
@@ -432,8 +433,9 @@ def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits):
     status = Status.LEAVING if case == "leaving" else Status.DOWN
     links.on_heard(at(1), 5.0, resent=False)
     alone.hears(5.0, 1, alerts=(alone.down(2)._replace(status=status),))
-    for voter in range(3, 7) if case == "leaving" else ():  # a leave needs a majority of the staying voters
-        alone.hears(5.0, voter)
+    alone.run(6.5)
+    for voter in range(3, 8) if case == "leaving" else ():  # a leave needs a majority of the staying voters
+        alone.hears(6.5, voter)
     alone.run(13.9)
     assert (alone.epoch.agreement.proposal is None) is waits
     alone.run(14.2)

@@ -9,14 +9,18 @@ from rapid.overlay import memory_size
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.cut import Cut
 from rapid.protocol.epoch import writes
-from rapid.protocol.epoch.proposer import ROUTINE_WAIT, VOTER_WAIT
+from rapid.protocol.epoch.proposer import ROUTINE_WAIT
 from tests.protocol.epoch.test_epoch_alone import ALL, LAN, Alone
 from tests.protocol.fakes import named
 from tests.protocol.harness import at
 
 A, B, C = (Value(name, 1, b"1") for name in "abc")
-GATHER = VOTER_WAIT * LAN.gossip_interval
+GATHER = LAN.batch_idle_window
 QUIET = ROUTINE_WAIT * LAN.batch_idle_window
+
+
+def turn_of(alone):
+    return alone.view.voter_index(at(0)) * LAN.coordinator_stagger
 
 
 def proposes_at(alone, when):
@@ -32,8 +36,8 @@ def test_writes_at_about_the_same_time_share_a_cut_and_are_passed_on():
     assert alone.epoch.due == float("inf"), "an idle epoch does not wake"
     alone.hears(1.0, writes=(A,))
     alone.hears(1.0 + GATHER / 2, writes=(A, B))
-    assert proposes_at(alone, 1.0 + GATHER) == Cut.of(writes=[A, B])
-    alone.run(1.5)
+    assert proposes_at(alone, 1.0 + 1.5 * GATHER + turn_of(alone)) == Cut.of(writes=[A, B])
+    alone.run(1.9)
     assert [write for batch in alone.received_by(at(2)) for write in batch.writes] == [A, B]
     assert not any(batch.writes for batch in alone.received_by(at(1))), "it has sent them"
 
@@ -46,7 +50,7 @@ def test_own_writes_wait_for_the_alerts_that_the_view_change_has_discarded(asked
         alone.enter_next_epoch(0.0)
     else:
         alone.epoch.offer_writes(asked_at)
-    assert proposes_at(alone, asked_at or LAN.batch_max_delay) == Cut.of(writes=[A])
+    assert proposes_at(alone, (asked_at or LAN.batch_max_delay) + GATHER) == Cut.of(writes=[A])
 
 
 def test_a_voter_offers_a_write_once():
@@ -90,14 +94,14 @@ def test_stale_writes_are_rejected_and_only_those_of_others_are_dropped_for_lack
     assert (alone.stats["rejected:inapplicable_write"], alone.stats["dropped:write"]) == (2, 2)
     alone.context.writes.add(mine, None)
     alone.epoch.offer_writes(1.0)
-    assert proposes_at(alone, 1.0 + GATHER) == Cut.of(writes=[A, B, mine])
+    assert proposes_at(alone, 1.0 + GATHER + turn_of(alone)) == Cut.of(writes=[A, B, mine])
 
 
 # -- beside an unstable member
 
 
 def blocked(**options):
-    alone = Alone(**options)
+    alone = Alone(**options) if options else Alone.first_voter()
     alone.hears(0.0, alerts=(alone.down(3, ALL >> 5),))
     return alone
 
@@ -160,7 +164,7 @@ def test_in_a_large_cluster_a_member_leaves_the_hurried_cut_to_the_root_at_first
 def test_two_members_wait_for_each_others_writes_too():
     alone = Alone(2)
     alone.hears(1.0, writes=(A,))
-    assert proposes_at(alone, 1.0 + GATHER) == Cut.of(writes=[A])
+    assert proposes_at(alone, 1.0 + GATHER + turn_of(alone)) == Cut.of(writes=[A])
 
 
 def test_non_voters_begin_to_resend_at_different_voters():

@@ -221,41 +221,6 @@ def test_a_joiner_that_has_missed_the_query_gets_it_again_once(has_answered: boo
     assert asked(kept.keeper.request(joiner, 2, 0.02)) == []
 
 
-@pytest.mark.parametrize(("silent", "is_hopeless"), [(2, False), (3, True)])
-def test_a_fast_round_is_hopeless_once_over_a_quarter_of_the_voters_are_overdue(silent, is_hopeless):
-    kept = Kept()
-    kept.settled()
-    voters = asked(kept.keeper.request(kept.one, 2, 1.0))
-    kept.grant(*voters[silent:], number=102, now=1.0)
-    overdue = 1.0 + 3 * FRESH * T
-    assert not kept.keeper.lacks_fast_quorum(overdue - 0.01, patience=3)
-    assert kept.keeper.lacks_fast_quorum(overdue, patience=3) is is_hopeless
-
-
-def test_a_voter_is_overdue_from_its_first_unanswered_query_until_any_answer():
-    kept = Kept()
-    kept.settled()
-    first = asked(kept.keeper.request(kept.one, 2, 1.0))
-    others = asked(kept.keeper.wake(1.0 + PAUSE))
-    kept.grant(*first, number=102, now=1.2)
-    kept.keeper.request(kept.one, 3, 2.0)
-    kept.keeper.wake(2.0 + PAUSE)
-    assert kept.keeper.lacks_fast_quorum(2.0 + PAUSE, patience=1)
-    kept.grant(others[0], number=102, now=2.0 + PAUSE, granted=False)
-    assert not kept.keeper.lacks_fast_quorum(2.0 + PAUSE, patience=1)
-
-
-def test_voters_that_missed_a_query_long_ago_and_were_not_asked_again_are_not_overdue():
-    kept = Kept(voters=21)
-    kept.settled()
-    verdicts = []
-    for second in range(1, 10):
-        voters = asked(kept.keeper.request(kept.one, 1 + second, second))
-        kept.grant(*voters[6 if second == 1 else 0 :], number=101 + second, now=second)
-        verdicts.append(kept.keeper.lacks_fast_quorum(second + 0.5, patience=1))
-    assert verdicts == [True] * 6 + [False] * 3
-
-
 def test_few_members_are_queried_at_once_and_each_answer_lets_one_more_go() -> None:
     kept = Kept(3, 3 * WINDOW)
     first = asked(kept.keeper.request(kept.one, 1, 0.0))

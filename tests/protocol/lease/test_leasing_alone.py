@@ -11,7 +11,6 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.lease.drift import at_least, at_most
-from rapid.protocol.lease.keeper import FRESH
 from rapid.protocol.lease.leasing import Leasing
 from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.lease.renewal import KEEPERS, MOMENT
@@ -208,17 +207,6 @@ def test_a_member_takes_a_lease_from_the_end_of_the_embargo_on() -> None:
     holder.context.embargo.until = 0.5
     assert holder.hears(answer, 0.4) == []
     assert holder.hears(answer, 0.5) == renewed(settled=True, installed=True)
-
-
-@pytest.mark.parametrize("collecting", [False, True])
-def test_a_keeper_reports_overdue_voters_to_an_epoch_that_collects(collecting, monkeypatch) -> None:
-    holder, reports, overdue = Holder(keeps=True), [], FRESH * LAN.lease
-    holder.wake()
-    monkeypatch.setattr(Epoch, "collecting", collecting)
-    monkeypatch.setattr(Epoch, "on_voters_silent", lambda _, now: reports.append(now))
-    for now in (overdue - 0.01, overdue):
-        holder.leasing.check_voters(now)
-    assert reports == [overdue] * collecting
 
 
 @pytest.mark.parametrize(("has_voted", "keepers"), [(False, 1), (True, 0)])

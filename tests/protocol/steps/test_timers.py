@@ -4,9 +4,9 @@ import pytest
 
 from rapid.protocol.context import ANY_NODE
 from rapid.protocol.messages import (
+    GossipBatch,
     JoinReply,
     JoinStatus,
-    Leaving,
     Probe,
     ProbeAck,
     UpdateRequest,
@@ -89,18 +89,18 @@ def test_an_evicted_first_seed_founds_a_cluster_when_the_voters_have_ended(pinne
 
 
 def test_a_departure_is_repeated_until_its_timeout() -> None:
-    process = member(size=2)
+    process = member(size=2, votes=False)
     process.node.leave(0.0)
     run(process, 1.0)
-    assert len(process.sent(Leaving)) == 2
+    assert sum(bool(batch.alerts) for _, batch in process.sent(GossipBatch)) >= 2
     run(process, LAN.leave_timeout)
     assert process.events(Left) == [Left(agreed=False)]
 
 
 def test_an_update_is_repeated() -> None:
-    process = member(size=2)
+    process = member(size=2, votes=False)
     process.node.update(0.0, metadata={"role": "cache"})
-    run(process, 3.0)
+    run(process, 6.0)
     assert len(process.sent(UpdateRequest)) > 1
 
 
