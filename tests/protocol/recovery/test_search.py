@@ -69,6 +69,15 @@ def test_scouts_probe_a_missing_seed_within_a_probe_interval(size, longest):
     assert len(searcher.lookups) >= 50
 
 
+def test_a_voter_is_a_scout_however_many_workers_precede_it():
+    searcher = Searcher(2 * SCOUTS, 2 * SCOUTS - 1)
+    assert not searcher.search.is_scout
+    context, view = searcher.context, searcher.context.configuration
+    members = [replace(one, votes=one.endpoint == context.me) for one in view.members]
+    context.install(Configuration.of(view.cluster_id, view.version + 1, members, view.k))
+    assert searcher.search.is_scout
+
+
 def test_scouts_with_exclusive_work_look_their_seeds_up_within_two_probe_intervals():
     """That holds on a clock that is a tenth slow."""
     searcher = Searcher(leases=True).run(300.0)
