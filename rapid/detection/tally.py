@@ -94,6 +94,11 @@ class Tally:
         return bool(self._joiners) or len(self._subjects) > self._updates
 
     @property
+    def has_joins_or_leaves(self) -> bool:
+        """Whether any report is about a joiner or a request to leave."""
+        return any(reports.change is UP or reports.leaving for reports in self._subjects.values())
+
+    @property
     def reported(self) -> list[Endpoint]:
         """The members that any observer or voter reports as failed or unreachable."""
         return self.credibility.reported

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from rapid.simulation.random_worlds.base import RandomWorld
+from rapid.simulation.random_worlds.churn import CHURN, Churn
 from rapid.simulation.random_worlds.crowds import CROWDS, Crowds
 from rapid.simulation.random_worlds.dead_member import DEAD_MEMBER, DeadMember
 from rapid.simulation.random_worlds.durable_voters import DURABLE_VOTERS, DurableVoters
@@ -59,6 +60,7 @@ KIND_BY_REMAINDER: dict[int, type[RandomWorld]] = {
     28: WritingPowerLoss,
     38: WritingForcing,
     26: Crowds,
+    6: Churn,
     23: Overloaded,
     15: PlannedStops,
     30: PlannedStops,
@@ -87,6 +89,7 @@ ALL_FAULTS = (
     SEED_STOPS,
     *DURABLE_VOTERS,
     *CROWDS,
+    *CHURN,
     *OVERLOADED,
     *DEAD_MEMBER,
     *LASTING_FAULT,

@@ -89,13 +89,13 @@ def test_each_change_of_mind_supersedes_the_one_before() -> None:
         assert voter.sweep.revisions[FAILED] == 2 * turn + 1
 
 
-def test_after_a_proposal_it_reports_nothing_and_the_same_reports_do_not_begin_it_again() -> None:
+def test_after_a_proposal_it_only_withdraws_and_the_same_reports_do_not_begin_it_again() -> None:
     voter = Voter()
     voter.rounds(ROUNDS + 1)
     voter.sweep.end()
     voter.sweep.begin([FAILED], voter.now)
     assert voter.sweep.due == inf
-    assert not voter.sweep.on_heard(FAILED, voter.now)
+    assert voter.sweep.on_heard(FAILED, voter.now)
 
 
 def test_the_next_epoch_keeps_the_silent_members_and_begins_their_revisions_anew() -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.by_seed import KIND_BY_REMAINDER, kind_of, run_seed
+from rapid.simulation.random_worlds.churn import Churn
 from rapid.simulation.random_worlds.crowds import Crowds
 from rapid.simulation.random_worlds.dead_member import DeadMember
 from rapid.simulation.random_worlds.durable_voters import DurableVoters
@@ -61,6 +62,7 @@ KINDS = [
     DeadMember,
     LastingFault,
     PlannedStops,
+    Churn,
 ]
 BUDGET = 20
 """Worlds of a kind in which a planted bug must show."""
@@ -111,6 +113,9 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (DeadMember, 0),
     (DeadMember, 1),
     (PlannedStops, 0),
+    (Churn, 0),
+    (Churn, 3),
+    (Churn, 6),
 ]
 PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
     (mutants.single_observer_removes, OneFaulty, "stability: .* although it is healthy", 0),
@@ -151,7 +156,7 @@ PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
 def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everything() -> None:
     kinds = Counter(kind_of(seed) for seed in range(400))
     assert set(kinds) == {*KINDS, RandomFaults}
-    assert kinds[RandomFaults] == 70
+    assert kinds[RandomFaults] == 60
     assert kinds[RandomFaults] >= 3 * max(count for kind, count in kinds.items() if kind is not RandomFaults)
     assert all(0 <= turn < 40 for turn in KIND_BY_REMAINDER)
 
@@ -170,6 +175,7 @@ def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everyt
         (Voting, 17),
         (Voting, 96),
         (Intruder, 79),
+        (Churn, 3),
         (Forcing, 14000429),
     ),
     ids=[f"{kind.__name__}-{seed}" for kind, seed in HOLD],
