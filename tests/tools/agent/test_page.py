@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -564,3 +565,32 @@ async def test_a_client_of_the_last_release_is_marked_in_the_view() -> None:
     async with shown(stub) as page:
         await header(page, "Healthy", "1 voter; 1 client.")
         await expect(tile(page, at(1))).to_have_text(f"{at(1)}client◇")
+
+
+async def test_the_header_names_the_rarer_problems(monkeypatch: pytest.MonkeyPatch) -> None:
+    stub = Stub()
+    stub.change([member(0)])
+    healthy, peer = await stub.describe(), str(at(1))
+    work = {"kind": "shards", "name": "orders", "unassigned": 0, "failing": 0}
+    lock = {"block": "", "name": "invoice", "seconds": 99, "limit": 1}
+    failure = {"endpoint": peer, "age": 1, "reason": "refused", "planned": False}
+    refusal = {"endpoint": peer, "age": 1, "reason": "k differs", "observer": None, "source": None}
+    states = {
+        "Leaving": {"state": "leaving"},
+        "Merging": {"state": "merging"},
+        "Not ready": {"ready": False},
+        "Network degraded": {"network_degraded": True},
+        "Wrong address": {"loopback_problem": "it listens on loopback"},
+        "TLS differs": {"tls_mismatches": [{"endpoint": peer, "reason": "the secrets differ"}]},
+        "Certificates rejected": {"certificates_rejected": "the file is empty"},
+        "Work fails": {"work": [work | {"failing": 1}]},
+        "Work without a worker": {"work": [work | {"unassigned": 1}]},
+        "Stuck lock": {"locks_held": [lock], "locks_awaited": [lock]},
+        "Flapping member": {"failures": [failure | {"version": version} for version in (2, 4)]},
+        "Joiner refused": {"refused_joiners": [refusal]},
+        "Healthy": {},
+    }
+    async with shown(stub) as page:
+        for title, changes in states.items():
+            monkeypatch.setattr(stub, "describe", AsyncMock(return_value=healthy | changes))
+            await header(page, title)
