@@ -29,7 +29,7 @@ class HandOff[Key: RingKey]:
         """Hand off one item. Its running calls must finish by the deadline; ``drain`` has its own time."""
         job = self._block.job
         if term.started and term.restored:
-            if not await self._finish_calls(term, deadline, hurries=job.hurries_exit):
+            if not await self._finish_calls(term, deadline, hurries=True):
                 self._reporter.drain_cut(term.item, timed_out=clock() >= deadline, calls=True)
                 term.cancel(term.calls)
             if term.started and job.drain is not None and (job.handle is not None or not term.returned):
@@ -71,7 +71,8 @@ class HandOff[Key: RingKey]:
         while calls := [call for call in term.calls if not term.tasks[call]]:
             end = min(deadline, term.lease_end() - block.margin)
             if hurries:
-                end = min(end, max(began, block.exit_began) + block.budget.call_time, block.exit_deadline)
+                budget = min(max(began, block.exit_began) + block.budget.call_time, block.exit_deadline)
+                end = min(end, budget + block.job.overtime)
             view = block.services.require_view()
             is_wanted = block.exit_began == inf or any(
                 find_caller(view, term.callers[call]) for call in calls
@@ -116,8 +117,8 @@ class HandOff[Key: RingKey]:
 
         while not (has_lease() or block.is_cut_off):
             # a late renewal is worth the wait, but blocked work may need an operator
-            is_hopeless = block.job.hurries_exit and block.services.is_work_blocked
-            if (left := min(loss.limit, block.exit_deadline if is_hopeless else inf) - clock()) <= 0:
+            deadline = block.exit_deadline + block.job.overtime if block.services.is_work_blocked else inf
+            if (left := min(loss.limit, deadline) - clock()) <= 0:
                 break
             await block.changed.wait(left)
         if not has_lease() or not await self._wait(term, [term.spawn(call())], inf):

@@ -202,7 +202,7 @@ def test_calls_still_finish_after_a_drain_has_outlasted_the_budget():
 
 @pytest.mark.parametrize(
     ("nest", "options"),
-    [("s", {"options": {"handoff_timeout": 10}}), ("sm", {"settings": Settings(stop_timeout=24)})],
+    [("s", {"options": {"handoff_timeout": 17}}), ("sm", {"settings": Settings(stop_timeout=24)})],
 )
 def test_a_timeout_of_the_program_holds(nest, options):
     async def main(network):
@@ -287,6 +287,21 @@ def test_a_member_whose_work_is_blocked_waits_for_a_lease_only_within_the_budget
         assert LOST in network.timeline()
 
     virtual(main)
+
+
+def test_a_stop_grows_steadily_with_the_handoff_timeout_and_its_default_changes_nothing():
+    def measure(**options):
+        async def main(network):
+            staying, stopping = await start_two(network, "s", options=options)
+            staying.call(stopping, [POLL])
+            await asyncio.sleep(1)
+            return await stopping.stop()
+
+        return VirtualNetwork(seed=1).run(main)
+
+    usual = measure()
+    assert measure(handoff_timeout=10) == usual < 4
+    assert measure(handoff_timeout=12) == pytest.approx(usual + 2, abs=0.1)
 
 
 def test_a_handoff_timeout_of_the_program_outlasts_blocked_work():
