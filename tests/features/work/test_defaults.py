@@ -222,3 +222,30 @@ async def test_placement_skips_a_member_that_has_ended_its_shards_and_still_offe
             await network.until(lambda: block.running)
             assert not is_idle(member.me)
         await network.until(lambda: is_idle(member.me), timeout=1)
+
+
+@virtual
+async def test_a_pause_directly_after_the_first_step_of_a_handler_is_no_overrun(network):
+    calls, pauses = [], []
+
+    async def handle(payload, token):
+        calls.append(payload)
+        return await asyncio.sleep(1, payload)
+
+    async def app(cluster):
+        async with rapid.singleton(cluster, handle=handle) as block:
+            await block.call(b"first", timeout=30)
+            call = asyncio.create_task(block.call(b"second", timeout=30))
+            while b"second" not in calls:  # noqa: ASYNC110 - it must run in the handler's turn of the loop
+                await asyncio.sleep(0)
+            pauses.append(network.suspend(cluster))
+            with pytest.raises(rapid.CallError):
+                await call
+            await forever()
+
+    member = await network.add(app=app)
+    await network.until(lambda: pauses)
+    with pauses[0]:
+        await asyncio.sleep(2 * network.settings.lease)
+    await asyncio.sleep(10)
+    assert (member.stats["lease_lapses"], member.stats["exclusive_overruns"]) == (1, 0)

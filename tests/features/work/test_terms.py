@@ -45,8 +45,7 @@ async def test_one_call_goes_on_as_long_as_this_member_leads(stage: Stage, job: 
     stage.tell(change(1))
     async with rapid.singleton(stage, job, exclusive=False) as single, following(stage) as told:
         stage.tell(change(2, LOSER), change(3))
-        await until(lambda: change(3) in told)
-        assert job.running
+        await until(lambda: change(3) in told and job.running)
         assert job.tokens == [token(1)]
         assert single.token == token(1)
 
