@@ -5,7 +5,6 @@ from math import inf
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import at_least, at_most
-from rapid.protocol.lease.durations import nominal
 from rapid.settings import Settings
 
 DEFAULT_WAIT, SHORTEST_WAIT = 7, 4
@@ -21,11 +20,11 @@ LOOKUPS = 14
 
 
 def wait_unit(settings: Settings) -> float:
-    """Return the longer of a lease and two probe intervals, in seconds.
+    """Return the unit of the time for which a witness must omit an address before it counts as gone.
 
-    The time for which a witness must omit an address before it counts as gone is measured in this unit.
+    It is at least two probe intervals. It follows the lease up to 2 s, and from 4 s on stays 2 s below it.
     """
-    return max(nominal(settings.lease), 2 * settings.probe_interval)
+    return max(2 * settings.probe_interval, min(settings.lease, 2.0), settings.lease - 2.0)
 
 
 def listing_validity(wait: float, settings: Settings) -> float:

@@ -1,8 +1,17 @@
 """The rules Listed and Dropped of docs/internals/ownership.md, for a wait of 10 s and a drift of a tenth."""
 
+from itertools import pairwise
+
 import pytest
 
-from rapid.protocol.recovery.listing import Listing, listing_validity, wait_for_lag, wait_unit
+from rapid.protocol.recovery.listing import (
+    DEFAULT_WAIT,
+    SHORTEST_WAIT,
+    Listing,
+    listing_validity,
+    wait_for_lag,
+    wait_unit,
+)
 from rapid.settings import Settings
 from tests.protocol.harness import at
 
@@ -16,7 +25,7 @@ def answer(listing, addresses, *times):
 
 
 def test_the_wait_is_counted_in_leases_or_in_searches():
-    assert wait_unit(Settings.lan(lease=7, probe_interval=1)) == 7
+    assert wait_unit(Settings.lan(lease=7, probe_interval=1)) == 5
     assert wait_unit(Settings.lan(lease=4, probe_interval=3)) == 6
 
 
@@ -134,5 +143,19 @@ def test_the_wait_for_a_lag_also_covers_a_listing_and_a_lease(lag, lease):
     assert wait / 4 < listing_validity(wait, Settings(lease=lease)) <= wait - lag - lease + 1e-9
 
 
-def test_members_with_the_default_leases_of_both_releases_wait_equally_long():
-    assert wait_unit(Settings()) == wait_unit(Settings(lease=2)) == 2
+def test_the_presets_keep_the_waits_of_the_last_release():
+    """While members differ in their waits, a partition can give two owners."""
+    assert [DEFAULT_WAIT * wait_unit(one) for one in (Settings.local(), Settings(), Settings.wan())] == [
+        7,
+        14,
+        70,
+    ]
+
+
+@pytest.mark.parametrize("probe_interval", [0.6, 1])
+def test_the_wait_grows_steadily_with_the_lease_and_always_covers_it(probe_interval):
+    settings = [Settings(lease=tenths / 10, probe_interval=probe_interval) for tenths in range(10, 300)]
+    assert all(0 <= longer - shorter < 0.11 for shorter, longer in pairwise(map(wait_unit, settings)))
+    for one in settings:
+        shortest = SHORTEST_WAIT * wait_unit(one)
+        assert listing_validity(shortest, one) > shortest / 4
