@@ -114,3 +114,25 @@ def test_it_loads_nothing_of_the_agent_and_only_when_called(export):
         "rapid.Cluster.from_environment();"
         "assert not {'rapid._tools', 'starlette', 'uvicorn'} & sys.modules.keys()",
     )
+
+
+@pytest.mark.parametrize(
+    ("variable", "argument"),
+    [
+        ("SEEDS", {"seeds": ["127.0.0.1:7400"]}),
+        ("SEED_DNS", {"seeds": ["127.0.0.1:7400"]}),
+        ("BOOTSTRAP_EXPECT", {"bootstrap_expect": 1}),
+        ("TLS_CA", {"tls": False}),
+    ],
+)
+def test_an_argument_replaces_an_empty_variable(export, variable, argument):
+    export(LISTEN="127.0.0.1:0", **{variable: ""})
+    rapid.Cluster.from_environment(**argument)
+    for others in (dict.fromkeys(argument), {"cluster_name": "shop"}):
+        with pytest.raises(rapid.SettingsError, match=f"RAPID_{variable}"):
+            rapid.Cluster.from_environment(**others)
+
+
+def test_a_variable_that_only_resembles_the_seeds_stops_no_founder(export):
+    export(LISTEN="127.0.0.1:0", SPEED="fast")
+    assert not read_environment({})["seeds"]

@@ -26,6 +26,7 @@ type Reader = Callable[[object], Any]
 NEXT_PAIR = re.compile(r"[,;\s]\s*[^\s,;=]+\s*=")
 """Matches a value that seems to continue with another ``KEY=VALUE``."""
 _EXACT = " (only the TOML file can give such a value)"
+_KEEP_QUOTES = "; if running members have them, give it only in the TOML file instead, as in '\"shop\"'"
 _SHELL_OPERATORS = {"|", "||", "&&", ">", ">>", "<", "2>&1", "2>/dev/null"}
 
 
@@ -87,7 +88,7 @@ def read_free_text(value: object) -> str:
     text = as_text(value).rstrip("\r\n")
     if trim(text) != text:
         raise ValueError(f"{text!r} begins or ends with a space or an invisible character; remove it{_EXACT}")
-    return _refuse_quotes(text)
+    return _refuse_quotes(text, _KEEP_QUOTES)
 
 
 def read_bool(value: object) -> bool:
@@ -179,9 +180,9 @@ def suggest(name: str, known: Iterable[str]) -> str:
     return f"did you mean {near[0]}?" if near else f"expected one of {', '.join(names)}"
 
 
-def _refuse_quotes(text: str) -> str:
+def _refuse_quotes(text: str, advice: str = "") -> str:
     if len(text) > 1 and text[0] in QUOTES and text[-1] in QUOTES:  # ``docker --env-file`` passes them on
-        raise ValueError(f"remove the quotation marks around {text}")
+        raise ValueError(f"remove the quotation marks around {text}{advice}")
     return text
 
 

@@ -10,6 +10,7 @@ import xxhash
 
 from rapid._base.system.files import format_sqlite_uri
 from rapid._base.system.range_locks import lock_file, unlock_file
+from rapid._member.parsing import QUOTES
 from rapid.errors import StateFileError, WireError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint
@@ -110,7 +111,7 @@ class StateFile:
         mismatch = None
         if state.member.endpoint != me:
             mismatch = f"the member at {state.member.endpoint}, and this one is at {me}"
-        elif cluster_name != self._cluster_name:
+        elif self._cluster_name not in (cluster_name, cluster_name.strip(QUOTES)):  # as from an env file
             mismatch = f"a member with cluster_name={cluster_name!r}, and this one has {self._cluster_name!r}"
         elif state.configuration.k != k:
             mismatch = f"a member of a cluster with k={state.configuration.k}, and this one has k={k}"

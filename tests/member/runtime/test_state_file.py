@@ -114,6 +114,16 @@ def test_an_unchanged_configuration_is_not_written_again(
             file.save(STATE._replace(predecessors=(CLUSTER,)))
 
 
+@pytest.mark.parametrize("name", ['"shop"', "shop"])
+def test_a_name_that_was_stored_with_quotation_marks_opens_with_or_without_them(
+    tmp_path: Path, name: str
+) -> None:
+    with closing(StateFile(tmp_path / "state", '"shop"')) as file:
+        file.save(STATE)
+    with closing(StateFile(tmp_path / "state", name)) as file:
+        assert plain(file.load(ME, K)) == plain(STATE)
+
+
 # files of others
 
 

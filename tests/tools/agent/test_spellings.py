@@ -287,3 +287,11 @@ async def test_a_seed_directory_finds_the_workers_that_have_registered(read, tmp
         assert agent.view.cluster_id == worker.view.cluster_id
     with pytest.raises(EndpointError, match="--seed-directory"):
         await discovery.file(path)()
+
+
+def test_the_error_about_a_quoted_name_shows_how_to_keep_the_marks(read, monkeypatch):
+    with pytest.raises(SettingsError, match="TOML file") as refused:
+        read(RAPID_CLUSTER_NAME='"shop"')
+    monkeypatch.delenv("RAPID_CLUSTER_NAME")
+    spelling = refused.value.problem.partition("as in ")[2].split()[0]
+    assert read(file=f"cluster_name = {spelling}")[0].cluster_name == '"shop"'
