@@ -94,3 +94,21 @@ async def test_an_owner_that_ends_or_is_sick_does_not_keep_the_schedule(network,
         await (export.owner.leave() if fault == "leave" else network.stop(export.owner))
     await export.expect("cancelled", began + 20)
     assert fault not in ("leave", "stop") or export.ends[0][1] >= began + 10
+
+
+@pytest.mark.parametrize("directions", ["to the new owner", "to the old owner", "both"])
+@virtual(seeds=2)
+async def test_a_schedule_moves_between_owners_that_cannot_reach_each_other(network, directions):
+    export = Export(network)
+    await export.start()
+    old, new = export.owner, await export.displace()
+    if directions != "to the old owner":
+        network.cut(old, new)
+    if directions != "to the new owner":
+        network.cut(new, old)
+    await network.until(lambda: len(export.runs) == 2, timeout=LONG + 40)
+    [(outcome, ended)], (member, began) = export.ends, export.runs[1]
+    assert (outcome, member) == ("finished", new)
+    assert old.me in new.view
+    assert 0 <= began - ended < 40
+    print("PAUSE", began - ended)
