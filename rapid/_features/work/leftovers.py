@@ -17,10 +17,9 @@ class Leftovers:
     A task is *late* if the work's timers, sockets or threads create it after the work's functions have ended.
     """
 
-    def __init__(self, guard: steps.StepGuard, owner: Owner, *, cancel_tasks: bool) -> None:
+    def __init__(self, guard: steps.StepGuard, owner: Owner) -> None:
         self._guard = guard
         self._owner = owner
-        self._cancel_tasks = cancel_tasks
         self._ending: dict[Task, Watch] = {}
         self._free: WeakSet[Task] = WeakSet()
 
@@ -39,15 +38,15 @@ class Leftovers:
         self._ending[watch.task] = watch
         watch.task.add_done_callback(self._ending.pop)
 
-    def add_late(self, task: Task, creator: Task | None, created_at: str) -> None:
-        """Handle a task that was created after the work ended: report it, and cancel it if ``cancel_tasks``.
+    def add_late(self, task: Task, creator: Task | None, created_at: str, *, cancels: bool) -> None:
+        """Handle a task that was created after the work ended: report it, and cancel it if ``cancels``.
 
         A task that clean-up code has created runs freely, and is not reported.
         """
         parent = None if creator is None else self._ending.get(creator)
         if self._guard.is_cancelling or (parent is not None and parent.steps_in_clean_up):
             self.let_go(task)
-        elif self._cancel_tasks:
+        elif cancels:
             self.keep_cancelling(Watch(task))
             self._owner.report_late_task(task, created_at)
         else:

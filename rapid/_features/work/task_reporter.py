@@ -43,7 +43,7 @@ class TaskReporter:
             self._cancelled_from.add(created_at)
             self._about(item, task).report(
                 WARNING,
-                "a task is cancelled with the shard or singleton that started it",
+                "a task is cancelled with the exclusive work that started it",
                 created_at=created_at,
                 remedy=f"end the work's own tasks in a TaskGroup or in `finally`; {PROCESS_WIDE}",
             )
@@ -74,7 +74,7 @@ class TaskReporter:
         )
 
     def came_late(self, item: object, task: Task, created_at: str) -> None:
-        """Warn, once, that ``cancel_tasks`` cancelled a task that was created after its work had ended."""
+        """Warn, once, of a task that is cancelled because it was created after its work had ended."""
         if not self._has_late_tasks:
             self._has_late_tasks = True
             self._about(item, task).report(

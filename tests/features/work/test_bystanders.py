@@ -17,6 +17,7 @@ from .counters import forever
 from .test_cancellation import (
     EAGER,
     KINDS,
+    SPARING,
     as_lock,
     as_shard,
     in_finally,
@@ -193,7 +194,7 @@ def test_a_task_that_is_only_awaited_with_wait_goes_on_only_on_request():
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("fault", ["suspend", "partition"])
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", SPARING)
 def test_a_task_with_cancellations_of_its_own_survives_a_slow_clean_up(kind, fault):
     async def body(work):
         Bystander(lambda *_: None, work).start()

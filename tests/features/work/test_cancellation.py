@@ -60,6 +60,8 @@ async def as_lock(member, body, **options):
 
 
 KINDS = [as_shard, as_singleton, as_tick, as_handler, as_lock]
+SPARING = [as_shard, as_singleton, as_handler]
+"""The kinds whose tasks outlive a lost lease with ``cancel_tasks=False``."""
 
 
 class Scene:
@@ -510,7 +512,7 @@ def test_a_group_that_ends_its_tasks_at_once_is_no_overrun(body, kind):
     assert not stats.get("exclusive_overruns")
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", SPARING)
 def test_a_clean_up_may_wait_for_a_shielded_task_as_the_manual_does_for_a_thread(kind):
     closed = []
 
@@ -662,7 +664,7 @@ def test_cancel_tasks_ends_every_task(body, kind, fault, eager):
 @pytest.mark.each_value
 @pytest.mark.parametrize("eager", EAGER)
 @pytest.mark.parametrize("fault", ["suspend", "partition"])
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", SPARING)
 @pytest.mark.parametrize("body", STARTERS)
 def test_otherwise_a_stray_is_reported_with_its_origin_and_the_option(body, kind, fault, eager):
     scene, stats, events = play(kind, body, fault, eager=eager, cancel_tasks=False)

@@ -13,9 +13,9 @@ from rapid.protocol.lease.offers import is_idle
 from rapid.testing import virtual
 
 from .service import forever
-from .test_cancellation import as_shard, as_singleton, play
+from .test_cancellation import as_lock, as_shard, as_singleton, as_tick, play
 
-CANCELLED = "a task is cancelled with the shard or singleton that started it"
+CANCELLED = "a task is cancelled with the exclusive work that started it"
 
 
 async def as_advisory_singleton(member, body):
@@ -249,3 +249,64 @@ async def test_a_pause_directly_after_the_first_step_of_a_handler_is_no_overrun(
         await asyncio.sleep(2 * network.settings.lease)
     await asyncio.sleep(10)
     assert (member.stats["lease_lapses"], member.stats["exclusive_overruns"]) == (1, 0)
+
+
+async def write_in_tasks(writers):
+    """Work in a task that a cancellation of the caller does not reach, and in those that a timer starts."""
+
+    async def write():
+        writers.append(task := asyncio.current_task())
+        try:
+            await forever()
+        finally:
+            writers.remove(task)
+
+    asyncio.get_running_loop().call_later(15, lambda: asyncio.ensure_future(write()))
+    await asyncio.wait([asyncio.create_task(write())])
+
+
+@pytest.mark.parametrize("fault", ["isolate", "suspend"])
+@pytest.mark.parametrize("kind", [as_lock, as_tick])
+@virtual(seeds=2)
+async def test_the_tasks_of_a_lock_or_a_tick_end_before_the_next_owner_begins(network, kind, fault):
+    writers, owners = [], []
+
+    async def app(cluster):
+        def body():
+            owners.append((cluster, len(writers)))
+            return write_in_tasks(writers)
+
+        await kind(cluster, body)
+
+    await network.start(3, app=app)
+    [first] = await network.until(lambda: list(writers))
+    with getattr(network, fault)(owners[0][0]):
+        await network.until(lambda: len(owners) == 2)
+    assert fault == "suspend" or owners[1][1] == 0
+    await asyncio.sleep(10)
+    assert first.cancelled()
+    assert len(writers) == 1, "the first owner's timer has started no task"
+    assert CANCELLED in [one.event for one in network.events]
+
+
+@virtual
+async def test_a_body_and_a_job_that_end_normally_may_leave_tasks_behind(network):
+    [member], tasks = await network.start(1), []
+
+    async def leave_task(*_):
+        tasks.append(asyncio.create_task(forever()))
+
+    async with rapid.locks(member) as locks, locks.hold("x"):
+        await leave_task()
+    async with rapid.schedule(member, leave_task, every=1, name="job"):
+        await network.until(lambda: len(tasks) > 2)
+    await asyncio.sleep(10)
+    assert all(task.cancel() for task in tasks)
+
+
+@virtual
+async def test_the_tasks_of_a_job_end_when_an_exit_cancels_it(network):
+    [member], writers = await network.start(1), []
+    async with rapid.schedule(member, lambda *_: write_in_tasks(writers), every=1, name="job"):
+        await network.until(lambda: writers)
+    assert not writers

@@ -14,7 +14,18 @@ from tests.support.waiting import until
 from tests.virtual.worlds.bodies import wait_for_of_3_11
 
 from .counters import forever
-from .test_cancellation import EAGER, KINDS, as_lock, as_shard, as_singleton, as_tick, close, in_finally, play
+from .test_cancellation import (
+    EAGER,
+    KINDS,
+    SPARING,
+    as_lock,
+    as_shard,
+    as_singleton,
+    as_tick,
+    close,
+    in_finally,
+    play,
+)
 
 
 def find_warnings(network, words):
@@ -50,7 +61,7 @@ async def schedules(work):
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_job_of_a_former_owners_timer_is_cancelled_or_counted(kind, fault, cancel_tasks, eager):
     scene, stats, events = play(kind, schedules, fault, eager=eager, cancel_tasks=cancel_tasks)
-    if cancel_tasks:
+    if cancel_tasks or kind not in SPARING:
         assert not scene.late
         assert not stats.get("exclusive_stray_tasks")
         report = next(fields for event, fields in events.items() if "created after" in event)
@@ -78,7 +89,7 @@ async def test_the_same_holds_after_the_block_has_ended(network, kind, cancel_ta
     await asyncio.wait([block])
     runs.clear()
     await asyncio.sleep(5)
-    assert bool(runs) is not cancel_tasks
+    assert bool(runs) is (not cancel_tasks and kind in SPARING)  # the exit has to cancel the job
     assert member.stats["exclusive_stray_tasks"] == pytest.approx(len(runs), abs=1)
 
 

@@ -174,8 +174,9 @@ def test_the_jobs_of_a_scheduler_that_nobody_stops_are_cancelled_or_counted(kind
         count, before, strays = len(submitted), len(runs), member.stats["exclusive_stray_tasks"]
         await until(lambda: len(submitted) > count + 5)
         scheduler.shutdown()
-        assert (len(runs) == before) is cancel_tasks
-        assert cancel_tasks or member.stats["exclusive_stray_tasks"] >= strays + 5
+        cancels = cancel_tasks or kind is as_lock  # a lost lock always does
+        assert (len(runs) == before) is cancels
+        assert cancels or member.stats["exclusive_stray_tasks"] >= strays + 5
 
     run(disturb(kind, body, lambda: runs, fault, check, cancel_tasks=cancel_tasks))
 

@@ -65,7 +65,8 @@ class Lease:
     A shard or singleton cancels its remaining tasks when the lease is lost, or in a hand-off after ``save``
     and before the next owner starts. In a planned end, a task inside ``asyncio.shield`` first gets a tenth of
     the lease duration to finish. Timers, servers and threads keep running, but their later tasks are
-    cancelled before they start. Locks and schedules cancel their tasks only with ``cancel_tasks=True``.
+    cancelled before they start. Locks and schedules do the same when they lose the lease, and after a normal
+    end only with ``cancel_tasks=True``.
     """
 
     def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:
