@@ -97,7 +97,7 @@ async def test_an_owner_that_ends_or_is_sick_does_not_keep_the_schedule(network,
 
 
 @pytest.mark.parametrize("directions", ["to the new owner", "to the old owner", "both"])
-@virtual(seeds=2)
+@virtual
 async def test_a_schedule_moves_between_owners_that_cannot_reach_each_other(network, directions):
     export = Export(network)
     await export.start()
@@ -110,5 +110,4 @@ async def test_a_schedule_moves_between_owners_that_cannot_reach_each_other(netw
     [(outcome, ended)], (member, began) = export.ends, export.runs[1]
     assert (outcome, member) == ("finished", new)
     assert old.me in new.view
-    assert 0 <= began - ended < 40
-    print("PAUSE", began - ended)
+    assert 0 <= began - ended < 3 * network.settings.lease
