@@ -27,7 +27,8 @@ class LockOffer:
         self, services: Services, block: Work, name: str, follow: Callable[[View | None], None]
     ) -> None:
         self._services, self._block, self._follow = services, block, follow
-        self._offer = Offer("singleton", name, float(services.settings.lease), active=False)
+        # otherwise like the singleton's own offer, so that the member announces only one of them
+        self._offer = Offer("singleton", name, float(services.settings.lease), active=False, weight=1.0)
         self._view: View | None = None
         self._announce()
 

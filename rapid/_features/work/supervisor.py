@@ -268,7 +268,9 @@ class Supervisor[Key: RingKey]:
             table = self._changes.table
         else:
             assert isinstance(self._assignment, Assignment), "only a placing function wraps the changes"
-            table = self._assignment.table(view)
+            table, shares, self.state.differing = self._assignment.assign(view)
+            if (share := shares.get(self.state.services.endpoint)) is not None:
+                self.state.announce_share(share)
         self.state.follow(view, table, self._mark_lost, skipped=skipped)
         loss = self.state.ownership.loss
         if (loss.cluster_id, loss.last + 1) == (view.cluster_id, view.version):

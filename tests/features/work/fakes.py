@@ -25,7 +25,7 @@ from rapid._member.runtime.member_services import MemberServices
 from rapid._member.runtime.options import Options
 from rapid._member.runtime.services.lease_client import LeaseClient
 from rapid.overlay.member import ClusterId
-from rapid.protocol.lease.offers import Offer
+from rapid.protocol.lease.offers import UNSTATED, Offer
 from rapid.protocol.outputs import Installed, LeaseRenewed
 
 ANY = "127.0.0.1:0"
@@ -98,7 +98,8 @@ class SameOffers(Mapping):
 
     def __getitem__(self, endpoint: Endpoint) -> tuple[Offer, ...]:
         blocks = self._lease.blocks  # without a hand-off time, since nobody is there to receive an item
-        return tuple(block.offer._replace(active=True, handoff=0.0) for block in blocks if block.offer)
+        offers = (block.offer for block in blocks if block.offer)
+        return tuple(one._replace(active=True, handoff=0.0, weight=UNSTATED) for one in offers)
 
     def __iter__(self) -> Iterator[Endpoint]:
         return iter(self._endpoints if any(block.offer for block in self._lease.blocks) else ())

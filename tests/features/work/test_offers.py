@@ -28,8 +28,8 @@ def stage_with(offers, members=MEMBERS):
 
 
 def offer_of(names, **options):
-    stage = Stage()
-    return rapid.shards(stage, names, forever, **options)._create_offer(stage._services)
+    stage = stage_with({})
+    return rapid.shards(stage, names, forever, **options)._create_offer(stage._services)._replace(weight=1.0)
 
 
 @given(st.lists(st.text(max_size=4), unique=True, max_size=30), st.integers(1, 9))

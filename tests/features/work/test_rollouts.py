@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from itertools import groupby
 from random import Random
 
@@ -11,7 +12,10 @@ import rapid
 from rapid import Endpoint, HashRing, Member, NodeId, View
 from rapid._features.work import assignment
 from rapid.overlay.member import METADATA_LIMIT
+from rapid.protocol.lease.offers import UNSTATED
 from rapid.testing import VirtualNetwork, virtual
+
+from .counters import forever
 
 KEYS = range(200)
 
@@ -199,6 +203,118 @@ def test_without_the_rule_in_the_offer_they_would(kind, monkeypatch):
     forgotten = property(lambda self: "", lambda self, rule: None)
     monkeypatch.setattr(assignment.Assignment, "rule", forgotten, raising=False)
     assert any(switch_option(kind, seed) for seed in SEEDS[kind])
+
+
+class Relay:
+    """Passes a count through all owners of each item, and records overlaps and lost state."""
+
+    def __init__(self):
+        self.owners, self.counts, self.problems = {}, {}, []
+
+    def app(self, shards=None, **options):
+        async def app(cluster):
+            async def restore(item, state):
+                if item in self.owners or int(state or 0) != self.counts.get(item, 0):
+                    self.problems.append((item, state, self.owners.get(item)))
+                self.owners[item], self.counts[item] = cluster, int(state or 0) + 1
+
+            async def save(item):
+                self.owners.pop(item, None)
+                return b"%d" % self.counts[item]
+
+            if shards:
+                self.block = rapid.shards(cluster, shards, forever, save=save, restore=restore, **options)
+            else:
+                functions = {"save": partial(save, 0), "restore": partial(restore, 0)}
+                self.block = rapid.singleton(cluster, forever, name="job", **functions, **options)
+            async with self.block:
+                await forever()
+
+        return app
+
+
+def is_large(member):
+    return int(member.metadata["size"]) > 3
+
+
+def ring_with(**arguments):
+    return lambda view: view.ring(**arguments)
+
+
+DIFFERING = "members differ in role, where or ring, and each is judged by its own"
+CHANGES = {
+    "role is added": ({}, {"role": "new"}),
+    "role changes": ({"role": "old"}, {"role": "new"}),
+    "where changes": ({"where": lambda member: not is_large(member)}, {"where": is_large}),
+    "ring's role": ({"shards": 16}, {"shards": 16, "ring": ring_with(role="new")}),
+    "ring's where": ({"shards": 16}, {"shards": 16, "ring": ring_with(where=is_large)}),
+    "ring's weight": ({"shards": 16}, {"shards": 16, "ring": ring_with(weight="size")}),
+    "ring's zone": (
+        {"shards": 16, "even": True},
+        {"shards": 16, "even": True, "ring": ring_with(zone="rack")},
+    ),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@virtual(seeds=2)
+async def test_a_rollout_of_other_arguments_has_one_owner_and_keeps_the_state(network, change):
+    relay, (before, after) = Relay(), CHANGES[change]
+
+    async def add(size, role, options):
+        metadata = {"role": role, "size": str(size), "rack": str(size % 2)}
+        return await network.add(app=relay.app(**options), metadata=metadata)
+
+    old = [await add(size, "old", before) for size in (1, 2, 3)]
+    await network.until(lambda: relay.owners)
+    for size, member in enumerate(old, 4):
+        await add(size, "new", after)
+        await asyncio.sleep(5)
+        assert len(relay.owners) == before.get("shards", 1)
+        await network.stop(member)
+    await network.until(lambda: len(relay.owners) == before.get("shards", 1))
+    assert not relay.problems
+    assert set(relay.owners.values()) <= set(network.members)
+    assert DIFFERING in [one.event for one in network.events]
+
+
+@virtual(seeds=2)
+async def test_work_follows_updates_of_the_metadata_with_its_state(network):
+    relay, ring = Relay(), ring_with(role="on")
+    members = await network.start(3, app=relay.app(16, ring=ring), metadata={"role": "on"})
+    for updates in ([{"role": "off"}], [{"role": "on", "weight": "5"}, {"role": "off"}, {"role": "off"}]):
+        await network.until(lambda: len(relay.owners) == 16)
+        await asyncio.gather(*(one.update(metadata=new) for one, new in zip(members, updates, strict=False)))
+        await asyncio.sleep(5)
+        owners = {shard: owner.me for shard, owner in relay.owners.items()}
+        assert owners == {shard: ring(members[0].view).owner(shard) for shard in range(16)}
+    assert not relay.problems
+    assert DIFFERING not in [one.event for one in network.events]
+
+
+@virtual
+async def test_beside_an_offer_without_a_share_all_follow_their_arguments(network):
+    """A member of 0.13.0 does so, and would otherwise disagree until a changed share is announced."""
+    members = await network.start(2, app=Ledger().singleton(name="job"))
+    await network.until(lambda: len(members[0].view.offers) == 2)
+    view, (first, second) = members[0].view, members[0].view.endpoints
+    block = rapid.singleton(members[0], forever, name="job", where=lambda one: one.endpoint == second)
+
+    def find_owner(**weights):
+        offers = {at: (view.offers[at][0]._replace(weight=weights[name]),) for name, at in names.items()}
+        return block._assignment.table(replace(view, offers=offers))["job"]
+
+    names = {"first": first, "second": second}
+    assert find_owner(first=1.0, second=0.0) == first
+    assert find_owner(first=1.0, second=UNSTATED) == second
+
+
+@virtual
+async def test_one_member_cannot_announce_two_shares_for_one_name(network):
+    member = await network.add(metadata={"role": "web"})
+    async with rapid.singleton(member, forever, role="web"):
+        with pytest.raises(rapid.StateError, match="own name"):
+            await rapid.singleton(member, forever, role="database").__aenter__()
 
 
 @virtual
