@@ -154,7 +154,7 @@ async def test_a_member_whose_exclusive_block_ends_gives_the_work_to_another_and
         owner = await job.owner()
         await job.blocks[owner].__aexit__(None, None, None)
         assert await job.owner() is not owner
-        assert job.metadata(owner) == {"rapid.exclusive": "no"}
+        assert job.metadata(owner) == {"rapid.exclusive": "off"}
         job.blocks[owner] = job.block(owner)
         await job.blocks[owner].__aenter__()
         assert await job.owner() is owner, "it is the leader again"
@@ -187,7 +187,7 @@ async def test_an_update_of_the_application_is_kept_while_a_block_ends_and_begin
         owner = await job.owner()
         ends = job.blocks[owner].__aexit__(None, None, None)
         await asyncio.gather(owner.update(metadata={"role": "worker"}), ends)
-        assert job.metadata(owner) == {"role": "worker", "rapid.exclusive": "no"}
+        assert job.metadata(owner) == {"role": "worker", "rapid.exclusive": "off"}
         job.blocks[owner] = job.block(owner)
         begins = job.blocks[owner].__aenter__()
         await asyncio.gather(owner.update(metadata={"role": "reader"}), begins)
@@ -199,7 +199,7 @@ async def test_a_member_is_leaving_while_it_hands_over_its_work(network: Any) ->
     async with exclusive_job(network) as job:
         owner = await job.owner()
         leaving = asyncio.create_task(owner.leave())
-        await until(lambda: job.metadata(owner) == {"rapid.exclusive": "no"})
+        await until(lambda: job.metadata(owner) == {"rapid.exclusive": "off"})
         assert owner.status.state in (MemberState.LEAVING, MemberState.CLOSED)
         await leaving
 
