@@ -121,7 +121,7 @@ async def test_the_pools_follow_a_rolling_restart_a_kill_and_a_full_restart():  
                 for at in victims:
                     servers[at] = start(at)
                 await reach_all()
-                assert not client.me.votes
+                assert client.view.size == 3
     assert len(opened) == 2 * 13
     assert all(one.is_closed for one in opened if isinstance(one, httpx.AsyncClient))
     channels = [one for one in opened if isinstance(one, grpc.aio.Channel)]
