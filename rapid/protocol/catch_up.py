@@ -37,7 +37,7 @@ class CatchUp:
         self._settings = context.settings
         self._outbox = context.outbox
         self._lineage = context.lineage
-        self._history = History(context.settings.view_history)
+        self.history = History(context.settings.view_history)
         self._former: tuple[ClusterId, History] | None = None
         """The cluster from which this process has moved to the present one, and its latest cuts."""
         self._future: list[tuple[GossipBatch, int]] = []
@@ -58,9 +58,9 @@ class CatchUp:
     def on_installed(self, before: Configuration | None, cut: Cut | None) -> None:
         """Record a newly installed configuration. ``cut`` is None after a snapshot."""
         if cut is not None and before is not None:
-            self._history.append(before.version, cut)
+            self.history.append(before.version, cut)
         else:
-            self._history.clear()
+            self.history.clear()
             self.missed = None
         self.is_applying = False
         self._asked_at.clear()
@@ -69,8 +69,8 @@ class CatchUp:
 
     def moves(self, old: ClusterId) -> None:
         """Keep the history of the cluster that this process is leaving for another one."""
-        self._former = old, self._history
-        self._history = History(self._settings.view_history)
+        self._former = old, self.history
+        self.history = History(self._settings.view_history)
 
     # -- when this member is behind
 
@@ -129,7 +129,7 @@ class CatchUp:
             if request.sender not in view and not self._may_answer(request.sender, now):
                 self._outbox.stats["dropped:configuration_request"] += 1
                 return
-            cuts = None if request.have is None else self._history.since(request.have)
+            cuts = None if request.have is None else self.history.since(request.have)
             if cuts is None or request.have is None:
                 self._outbox.answer(token, request.sender, Snapshot(self._me, view, self._lineage.ids))
             else:

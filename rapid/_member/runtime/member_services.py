@@ -6,8 +6,8 @@ from functools import cached_property
 from typing import Any, cast
 
 from rapid._base.concurrency.originals import RLock
-from rapid._member.runtime.clients import NOT_A_MEMBER
 from rapid.errors import StateError
+lazy from rapid._member.runtime.clients import NOT_A_MEMBER
 lazy from rapid._member.runtime.clients.run import ClientRun
 lazy from rapid._member.runtime.feed import Changes, Feed
 lazy from rapid._member.runtime.member_run import MemberRun
