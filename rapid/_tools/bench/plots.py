@@ -314,7 +314,7 @@ def choose_colour(cells: Sequence[Cell], cell: Cell) -> str:
     """Return a system's own colour, or a spare one for a simulation or the system's further variants."""
     own, spare = dict(_COLOURS), cycle(_SPARE_COLOURS)
     systems = {one.label: one.runs[0].system for one in cells}
-    return {label: own.pop(system, None) or next(spare) for label, system in systems.items()}[cell.label]
+    return {label: own.pop(system, "") or next(spare) for label, system in systems.items()}[cell.label]
 
 
 def _time_axis(panel: Axes, times: list[float]) -> None:

@@ -15,7 +15,7 @@ from itertools import count
 
 import httpx
 import pytest
-from websockets.asyncio.client import unix_connect
+lazy from websockets.asyncio.client import unix_connect  # only the group `web` has it
 
 import rapid
 from tests.repo.docs.blocks import ROOT, python
