@@ -75,6 +75,28 @@ async def test_a_failed_members_object_closes_at_once_and_its_successor_gets_a_n
 
 
 @virtual
+async def test_a_durable_voter_that_fails_and_returns_unnoticed_gets_an_open_object(network):
+    (first, server, _), client = await start(network, durable=True)
+    pools = []
+
+    async def use():
+        async with client.pool(Connection) as pool:
+            pools.append((pool, pool[server.me]))
+            await asyncio.sleep(70)
+            return pool[server.me].closed
+
+    using = network.spawn(client, use())
+    await network.until(lambda: pools)
+    network.block(client, 60)
+    before = server.me
+    await network.crash(server)
+    await network.until(lambda: before not in first.view)
+    server = await network.restart(server)
+    assert server.node_id == before.node_id
+    assert (await using, pools[0][1].closed) == (0, 1)
+
+
+@virtual
 async def test_after_a_leave_requests_may_finish(network):
     (_, server, _), client = await start(network)
     async with client.pool(Connection) as pool:
