@@ -88,7 +88,7 @@ class Supervisor[Key: RingKey]:
         self.state = state = BlockState(services, self, job, offer)
         self._client = services.lease
         self._job = job
-        self._assignment = assignment
+        self.assignment = assignment
         self._reporter = Reporter(state)
         self._transfers = Transfers(state, self._receive)
         self._handoff = HandOff(state, self._reporter, self._transfers)
@@ -116,7 +116,7 @@ class Supervisor[Key: RingKey]:
 
     def enter(self) -> None:
         """Announce the offer and begin to follow the views."""
-        state, client, assignment = self.state, self._client, self._assignment
+        state, client, assignment = self.state, self._client, self.assignment
         if self.offer is not None and self._job.is_guarded:
             # patch the loop now, so that its self-test has finished when the work begins
             intercept_steps(state.loop, state.services)
@@ -267,8 +267,8 @@ class Supervisor[Key: RingKey]:
         if isinstance(self._changes, PlacedChanges):
             table = self._changes.table
         else:
-            assert isinstance(self._assignment, Assignment), "only a placing function wraps the changes"
-            table, shares, self.state.differing = self._assignment.assign(view)
+            assert isinstance(self.assignment, Assignment), "only a placing function wraps the changes"
+            table, shares, self.state.differing = self.assignment.assign(view)
             if (share := shares.get(self.state.services.endpoint)) is not None:
                 self.state.announce_share(share)
         self.state.follow(view, table, self._mark_lost, skipped=skipped)

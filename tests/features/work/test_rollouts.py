@@ -318,6 +318,22 @@ async def test_one_member_cannot_announce_two_shares_for_one_name(network):
 
 
 @virtual
+async def test_a_member_that_has_fallen_sick_can_enter_a_second_context_with_equal_arguments(network):
+    healthy = [True]
+    member = await network.add(metadata={"role": "web"}, self_check=lambda: healthy[0])
+
+    async def use():
+        async with rapid.singleton(member, forever, role="web"):
+            await asyncio.sleep(5)
+            healthy[0] = False
+            await member.wait_for(predicate=lambda view: view.members[0].sick)
+            async with rapid.singleton(member, forever, role="web"):
+                pass
+
+    await network.spawn(member, use())
+
+
+@virtual
 async def test_a_ring_that_changes_its_identity_ends_the_context(network):
     [member] = await network.start(1)
 
