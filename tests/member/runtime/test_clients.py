@@ -5,6 +5,7 @@ import secrets
 import signal
 import sys
 from contextlib import AsyncExitStack
+from datetime import timedelta
 
 import psutil
 import pytest
@@ -212,3 +213,10 @@ async def test_the_process_of_a_client_ends_at_sigterm(program, status):
         assert await client.wait() == status
         await until(lambda: not server.status.clients)
         assert server.view.version == 1
+
+
+async def test_a_client_counts_its_expiring_certificate(tmp_path):
+    tls = rapid.TLS(**CertificateAuthority(tmp_path).issue(lasts=timedelta(days=20_000)))  # its authority's
+    async with create(tls=tls) as server, create(server, tls=tls) as client:
+        assert server.stats["certificates_expiring"]
+        assert client.stats["certificates_expiring"]
