@@ -57,8 +57,7 @@ async def main(options, further_work=lambda cluster: nullcontext()):
         else:
             record(type(change).__name__, text=repr(change))
 
-    plaintext = {} if rapid.__version__.startswith("0.12.") else {"tls": False}
-    cluster = rapid.Cluster(**plaintext | options)
+    cluster = rapid.Cluster(**{"tls": False} | options)
     cluster.subscribe(changed)
     record("bound", endpoint=str(await cluster.bind()), library=str(Path(rapid.__file__).parents[1]))
     async with (
