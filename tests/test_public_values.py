@@ -50,7 +50,7 @@ def values(tmp_path_factory):
         rapid.LockToken(cluster_id, 7, 9),
         rapid.MemberStatus(
             *(rapid.MemberState.HEALTHY, view, "why", True, others, cluster_id, True, others, others),
-            *(True, "sick", others, ("expires",)),
+            *(True, "sick", others, ("expires",), True, 7),
         ),
         rapid.OtherClusterFound(endpoint, cluster_id, 3, True),
         rapid.PhiAccrualDetector(9.5, 77, 0.7, 1.7),

@@ -37,7 +37,7 @@ spec:
       labels: {app.kubernetes.io/name: rapid, rapid.example/member: "true"}
     spec:
       # a leave can take 20 s
-      terminationGracePeriodSeconds: 25
+      terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:

@@ -28,7 +28,8 @@ def find_names(page):
     found = set()
     for heading, text in re.findall(r"^##+ (.+)\n((?:(?!##+ ).*\n)*)", page, re.MULTILINE):
         signatures = "".join(re.findall(r"^```py\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
-        names = re.findall(r"(\w+)(?=: |=|\()", signatures) + re.findall(r"^`.*?([\w-]+)`$", heading)
+        names = re.findall(r"(\w+)(?=: |=|\()", re.sub(r"((?:def|class) \w+)\[.*?\]", r"\1", signatures))
+        names += re.findall(r"^`.*?([\w-]+)`$", heading)
         cells = re.findall(r"^\| `(.+?)` \|", text, re.MULTILINE)
         # what needs no explanation of its own is only listed
         for listed in re.findall(r"^(?:As for .*?\): (?=`)|(?=`rejected:))(.+)$", text, re.MULTILINE):

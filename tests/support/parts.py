@@ -32,12 +32,12 @@ PATHS = {
         integrations/test_grpc_channel.py integrations/test_prometheus.py simulation/test_world.py
         testing/test_virtual_network.py tools/agent/test_admin.py tools/bench/test_run.py
     """,
-    # All other paths too. These are the longer scenarios of whole clusters, and a test that needs protoc.
+    # All other paths too. These are longer scenarios, and tests that need protoc or all extras.
     LIBRARY: """
         protocol/clusters protocol/join/test_bootstrap_election.py protocol/join/test_damping.py
         protocol/recovery/test_absence.py protocol/recovery/test_forced_by_mistake.py
         protocol/recovery/test_one_owner.py protocol/recovery/test_restarted_majority.py
-        proto/test_generated.py
+        proto/test_generated.py test_public_surface.py::test_every_public_callable_has_a_signature
     """,
     # The manual, the releases' records, scans of the sources, and the repository's tools.
     PROJECT: """

@@ -252,6 +252,7 @@ async def a_block_is_entered_while_the_last_offer_is_withdrawn(stage, patch):
 
     with patch.context() as slow:
         slow.setattr(Membership, "on_update_request", lambda *_: None)
+        slow.setattr(Membership, "_report_own", lambda *_: None)
         stage.exits[b].set()
         await asyncio.sleep(1.5)
         stage.network.spawn(b, stage.app(b))
