@@ -42,7 +42,7 @@ VALUES = ("rapid.overlay.member", "rapid.overlay.cut", "rapid.overlay.agreed_val
 """The modules of the core that define what a view consists of."""
 PRIVATE = (
     *("rapid.cluster", "rapid.blocking.member", "rapid.views.view"),
-    *("rapid.runtime.lifetime", "rapid.runtime.member_services", f"{INTERFACE}.lease_client"),
+    *("rapid.runtime.lifetime", "rapid.runtime.member_services", f"{INTERFACE}.member_lease"),
 )
 """The modules whose classes a feature holds, and of which it must not use private attributes."""
 

@@ -47,7 +47,7 @@ def parse_members(arguments: Iterable[str]) -> list[Endpoint]:
 
 @asynccontextmanager
 async def open_transport(tls: TLS | None) -> AsyncIterator[Transport]:
-    """Yield a client-only transport for status requests. It does not listen."""
+    """Yield a transport for status requests, which does not listen."""
     # it never listens, so nothing is received, and nothing is sent that could fail
     transport = Transport(Settings.lan(), lambda *_: None, lambda *_: None, Counter(), tls)
     transport.load_credentials()

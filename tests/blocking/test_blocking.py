@@ -37,7 +37,7 @@ def test_the_blocking_cluster_has_the_signatures_of_the_asynchronous_one() -> No
     def public(of: type) -> set[str]:
         return {name for name in vars(of) if not name.startswith("_")}
 
-    assert public(blocking.Cluster) == public(rapid.Cluster) - {"lease_client"}
+    assert public(blocking.Cluster) == public(rapid.Cluster) - {"member_lease"}
     # of what they return and take, only the waiting differs
     for name in ("start", "leave", "close", "update", "release_seat", "force_new_cluster", "wait_for"):
         ours, theirs = getattr(blocking.Cluster, name), getattr(rapid.Cluster, name)

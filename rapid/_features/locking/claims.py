@@ -37,8 +37,8 @@ from rapid._member.runtime.services.lease import Lease
 from rapid.errors import LeaseLost, NotExecuted, Overloaded, RapidError, StateError, WaitTimeout, WireError
 from rapid.views.token import LockToken
 lazy from rapid._member.runtime.services import Services
-lazy from rapid._member.runtime.services.lease_client import LeaseClient
 lazy from rapid._member.runtime.services.lease_rules import LeaseRenewed
+lazy from rapid._member.runtime.services.member_lease import MemberLease
 lazy from rapid.overlay.member import Endpoint
 lazy from rapid.views.view import View
 
@@ -58,12 +58,14 @@ WARN_AFTER = 5.0
 class HeldLock(Lease):
     """A lock that this member holds. It is also a :class:`Lease`, which becomes invalid on release."""
 
-    def __init__(self, name: str, token: LockToken, until: Callable[[], float], client: LeaseClient) -> None:
-        super().__init__(until, client)
+    def __init__(
+        self, name: str, token: LockToken, until: Callable[[], float], member_lease: MemberLease
+    ) -> None:
+        super().__init__(until, member_lease)
         self._token = token
         self.name: str = name
         """The name of the lock."""
-        self.stop: threading.Event = Stop(Lease(until, client))
+        self.stop: threading.Event = Stop(Lease(until, member_lease))
         """An event that is set shortly before the lock is lost. Check it in threads, which cannot be
         cancelled."""
 
@@ -133,7 +135,7 @@ class Claims:
     """The locks that one context holds or waits for. Any thread may add and release them."""
 
     def __init__(self, services: Services, loop: asyncio.AbstractEventLoop) -> None:
-        self._services, self._client, self._clock = services, services.lease, services.environment.clock
+        self._services, self._member_lease, self._clock = services, services.lease, services.environment.clock
         self._library = Mailbox(loop)
         self._lock = RLock()
         self._number = services.environment.random.getrandbits(48)  # unlike an earlier context's
@@ -194,10 +196,10 @@ class Claims:
             try:
                 yield held
             finally:
-                if not (held.valid or self._client.closed):
+                if not (held.valid or self._member_lease.closed):
                     self.report_overrun(claim)
         if held.stop.is_set():  # before the body, or the body has ignored it
-            cause = self.end or f"this member's lease was not renewed; {self._client.explain_lapse()}"
+            cause = self.end or f"this member's lease was not renewed; {self._member_lease.explain_lapse()}"
             raise LeaseLost(f"the lock {claim.name!r} is lost: {cause}")
 
     def report_overrun(self, claim: Claim) -> None:
@@ -245,7 +247,7 @@ class Claims:
     async def close(self) -> None:
         """Wait until all holders have stopped: the grantor frees the locks of a context that has exited."""
         while not await self.changed.until(
-            lambda: self._client.closed or not self.list_held(), self._clock() + WARN_AFTER
+            lambda: self._member_lease.closed or not self.list_held(), self._clock() + WARN_AFTER
         ):
             names = [claim.name for claim in self.list_held()[:5]]
             log.warning("a block of locks waits for its holders", items=names)
@@ -378,7 +380,7 @@ class Claims:
 
     def _read_verdict(self, claim: Claim, verdict: Verdict, tenure: Tenure) -> HeldLock | RapidError:
         """Convert the grantor's verdict into a :class:`HeldLock`, or into the error for a refusal."""
-        client, number = self._client, claim.number
+        member_lease, number = self._member_lease, claim.number
         if verdict == BUSY:
             return WaitTimeout(f"the lock {claim.name!r} is held, and the timeout is 0")
         if isinstance(verdict, str):
@@ -387,14 +389,14 @@ class Claims:
 
         def until() -> float:
             # without the claim, which would make a cycle for the garbage collector
-            return tenure.until if number in self.all and not client.closed else -inf
+            return tenure.until if number in self.all and not member_lease.closed else -inf
 
         assert tenure.identity is not None, "the poll has named it"
-        return HeldLock(claim.name, LockToken(tenure.identity[0], *verdict), until, client)
+        return HeldLock(claim.name, LockToken(tenure.identity[0], *verdict), until, member_lease)
 
     def _time_left(self) -> float:
         """Return the seconds until lock holders must be cancelled, shortly before the lease expires."""
-        return self._tenure.until - END_BEFORE * self._client.durations.held - self._clock()
+        return self._tenure.until - END_BEFORE * self._member_lease.durations.held - self._clock()
 
     def _interrupt(self) -> None:
         """Tell all lock holders to stop, as the lease or the membership is ending. Waiters keep waiting."""
@@ -412,7 +414,7 @@ class Claims:
             self._deadline.cancel()
         waits = []
         for claim in self.list_held():
-            if claim.held is None or not claim.must_stop or claim.has_overrun or self._client.closed:
+            if claim.held is None or not claim.must_stop or claim.has_overrun or self._member_lease.closed:
                 continue
             if left := claim.held.remaining:
                 waits.append(left)

@@ -6,7 +6,7 @@ from concurrent.futures import Future
 from rapid._features.work.assignment import find_offers
 from rapid._member.runtime.services.lease_rules import Offer
 lazy from rapid._member.runtime.services import Services
-lazy from rapid._member.runtime.services.lease_client import Work
+lazy from rapid._member.runtime.services.member_lease import Work
 lazy from rapid.views.view import View
 
 

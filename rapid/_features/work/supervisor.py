@@ -86,7 +86,7 @@ class Supervisor[Key: RingKey]:
         offer: Offer | None,
     ) -> None:
         self.state = state = BlockState(services, self, job, offer)
-        self._client = services.lease
+        self._member_lease = services.lease
         self._job = job
         self.assignment = assignment
         self._reporter = Reporter(state)
@@ -116,7 +116,7 @@ class Supervisor[Key: RingKey]:
 
     def enter(self) -> None:
         """Announce the offer and begin to follow the views."""
-        state, client, assignment = self.state, self._client, self.assignment
+        state, member_lease, assignment = self.state, self._member_lease, self.assignment
         if self.offer is not None and self._job.is_guarded:
             # patch the loop now, so that its self-test has finished when the work begins
             intercept_steps(state.loop, state.services)
@@ -125,9 +125,9 @@ class Supervisor[Key: RingKey]:
         self._changes: Changes | PlacedChanges[Key] = state.services.changes(first=True)
         if not isinstance(assignment, Assignment):
             self._changes = PlacedChanges(self._changes, assignment, self._job, self._reporter)
-        client.register_block(self)
+        member_lease.register_block(self)
         if state.needs_lease:
-            client.acquire(self)
+            member_lease.acquire(self)
         if self.offer is not None:
             state.announce().add_done_callback(self._check_announcement)
         self._reporter.start()
@@ -144,7 +144,7 @@ class Supervisor[Key: RingKey]:
             with shield_from_anyio(error):
                 await asyncio.wait([self._main])
         except asyncio.CancelledError:
-            self._client.hurried = error is not None
+            self._member_lease.hurried = error is not None
             self.is_abandoned = True
             self._main.cancel()
             await asyncio.wait([self._main])
@@ -290,7 +290,7 @@ class Supervisor[Key: RingKey]:
         if state.view is None:
             return
         if state.renewal is not None:
-            state.margin = END_BEFORE * self._client.durations.held
+            state.margin = END_BEFORE * self._member_lease.durations.held
         with state.lock:
             now, ownership = clock(), state.ownership
             free, due, cutoff = ownership.free(now), ownership.due(now), ownership.until - state.margin
@@ -419,11 +419,11 @@ class Supervisor[Key: RingKey]:
             self._release()
 
     def _release(self) -> None:
-        """Once all work on moved items has ended, tell the lease client, so that new owners may start."""
+        """Once all work on moved items has ended, tell the member's lease, so that new owners may start."""
         if not self._ending:
             self.state.changed.fire()
             if self.state.needs_lease and (view := self.state.view) is not None:
-                self._client.release(self, view.cluster_id, view.version)
+                self._member_lease.release(self, view.cluster_id, view.version)
 
     def _spawn(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[None]:
         task = start_task(self.state.loop, coroutine, self.state.context.copy())
@@ -463,7 +463,7 @@ class Supervisor[Key: RingKey]:
                 await state.changed.until(lambda: not self._ending, limit + state.margin)
             elif moved:
                 # a departure right now would make the next owners wait for one more view
-                deadline = min(clock() + GOES_ON * self._client.durations.held, state.exit_deadline)
+                deadline = min(clock() + GOES_ON * self._member_lease.durations.held, state.exit_deadline)
                 await state.changed.until(lambda: state.renewal and state.renewal.settled, deadline)
         except asyncio.CancelledError:
             self.report_lost_state(_CANCELLED)
@@ -484,11 +484,13 @@ class Supervisor[Key: RingKey]:
             return False
         state.offer = state.offer._replace(active=False)
         # without items the withdrawal can wait, unless other contexts of a leaving member depend on it
-        has_other_offers = self._leaves and sum(block.offer is not None for block in self._client.blocks) > 1
+        has_other_offers = (
+            self._leaves and sum(block.offer is not None for block in self._member_lease.blocks) > 1
+        )
         if not (state.needs_lease and (state.owned or self._ending or has_other_offers)):
             return False
         announced = state.announce()
-        if self._client.has_many_blocks and self._job.save is None and not self._leaves:
+        if self._member_lease.has_many_blocks and self._job.save is None and not self._leaves:
             return False  # contexts exit one after the other, and each would wait for a view of its own
         announced.add_done_callback(lambda _: state.call_soon(state.changed.fire))
 
@@ -541,11 +543,11 @@ class Supervisor[Key: RingKey]:
                 return
             self._close(term)
         if self.state.needs_lease:
-            self._client.give_up(self, self.state.last_owned)
+            self._member_lease.give_up(self, self.state.last_owned)
         elif self.offer is not None:
             self.state.announce()  # only now, since without a lease the next owner does not wait
         self._reporter.stop()
-        self._client.unregister_block(self)
+        self._member_lease.unregister_block(self)
         self.state.budget.end_exit()
         self.ended.set_result(None)
 

@@ -1,4 +1,4 @@
-"""The interface of a running member to the lease client and the agreed values. Tests substitute a fake."""
+"""The interface of a running member to the member's lease and the agreed values. Tests substitute a fake."""
 
 from typing import Protocol
 lazy from collections.abc import Callable
@@ -13,7 +13,7 @@ lazy from rapid.views.view import View
 
 
 class RunningMember(Protocol):
-    """The methods of ``MemberRun`` that the lease client and the writer of agreed values call.
+    """The methods of ``MemberRun`` that the member's lease and the writer of agreed values call.
 
     ``use_lease``, ``release`` and ``has_stopped_work`` need the library's thread.
     """

@@ -16,7 +16,7 @@ from rapid._member.runtime import causes
 from rapid._member.runtime.disk_watch import DiskWatch
 lazy from rapid._member.process.gil.selector import GilSelector
 lazy from rapid._member.runtime.options import Options
-lazy from rapid._member.runtime.services.lease_client import LeaseClient
+lazy from rapid._member.runtime.services.member_lease import MemberLease
 
 PAUSE = 2
 """Probe intervals by which a check must be late to show that the process did not run."""
@@ -185,7 +185,7 @@ class StallWatch:
         if self._gil is not None and self._shares_gil:
             self._gil.guard(asyncio.get_running_loop())
 
-    def guard_renewals(self, lease: LeaseClient) -> None:
+    def guard_renewals(self, lease: MemberLease) -> None:
         """Have the calling event loop yield the GIL to the library's thread whenever a renewal is overdue.
 
         Only a holder of the GIL can shorten the switch interval. So a loop that becomes busy at once could
@@ -203,7 +203,7 @@ def _find_longest(stalls: list[Stall], at_least: float) -> Stall | None:
     return max((one for one in stalls if one.seconds >= at_least), key=attrgetter("seconds"), default=None)
 
 
-def _watch_renewals(gil: GilSelector, reference: weakref.ref[LeaseClient]) -> None:
+def _watch_renewals(gil: GilSelector, reference: weakref.ref[MemberLease]) -> None:
     if (lease := reference()) is None or lease.closed:
         return
     duration = lease.durations.held

@@ -13,7 +13,7 @@ lazy from rapid._member.runtime.clients.run import ClientRun
 lazy from rapid._member.runtime.member_run import MemberRun
 lazy from rapid._member.runtime.services.survey import survey
 lazy from rapid._member.ticks.status import ScheduleStatus
-lazy from rapid._member.transport.status_client import NoStatus
+lazy from rapid._member.transport.status_request import NoStatus
 lazy from rapid._tools.agent.inquiry import ask_member
 lazy from rapid.cluster import Cluster
 lazy from rapid.overlay.member import Endpoint, NodeId

@@ -236,7 +236,7 @@ async def test_a_lock_is_free_when_an_error_leaves_its_body(network):
 @virtual
 async def test_locks_that_are_stuck_are_logged(network, caplog, monkeypatch):
     async def refuse(self, sender, payload):
-        if self._client in silent:
+        if self._member_lease in silent:
             raise rapid.NotExecuted("no room")
         return await answer(self, sender, payload)
 

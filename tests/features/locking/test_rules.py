@@ -65,7 +65,7 @@ async def a_grant_of_the_former_grantor_arrives_late(stage, patch):
     async def delayed(self, sender, payload):
         if (
             late
-            and (sender, self._client) == (first.endpoint, services_of(late).lease)
+            and (sender, self._member_lease) == (first.endpoint, services_of(late).lease)
             and json.loads(payload)[3]
         ):
             await arrives.wait()
@@ -92,15 +92,15 @@ async def the_next_grantor_does_not_know_a_joiner(stage, patch):
     catch_up, enter, follow, missed = asyncio.Event(), Supervisor._enter_view, grantor.Views.follow, []
 
     async def enter_late(self, view, **options):
-        if self._client is services_of(first).lease or (
-            self._client is services_of(a).lease and view.size > 3
+        if self._member_lease is services_of(first).lease or (
+            self._member_lease is services_of(a).lease and view.size > 3
         ):
             while not catch_up.is_set():  # noqa: ASYNC110 - an event serves one loop
                 await asyncio.sleep(0.1)
         await enter(self, view, **options)
 
     def follow_late(self, change):
-        if self.client is services_of(a).lease and change.view.size > 3 and not catch_up.is_set():
+        if self.member_lease is services_of(a).lease and change.view.size > 3 and not catch_up.is_set():
             missed.append((self, change))
         else:
             follow(self, change)
@@ -160,7 +160,7 @@ async def a_grant_arrives_after_a_removal_and_a_return(stage, patch):
     arrives, answer, late = asyncio.Event(), claims.Claims.answer, []
 
     async def delayed(self, sender, payload):
-        if self._client in late:
+        if self._member_lease in late:
             await arrives.wait()
             await asyncio.sleep(0 if json.loads(payload)[3] else 0.1)  # before the next session begins
         return await answer(self, sender, payload)
@@ -273,11 +273,11 @@ async def the_next_grantor_does_not_know_that_a_block_is_back(stage, patch):
     enter, follow, slow = Supervisor._enter_view, grantor.Views.follow, [services_of(first).lease]
 
     async def enter_late(self, view, **options):
-        await (asyncio.Event().wait() if self._client in slow else enter(self, view, **options))
+        await (asyncio.Event().wait() if self._member_lease in slow else enter(self, view, **options))
 
     patch.setattr(Supervisor, "_enter_view", enter_late)
     plant(Supervisor, "_withdraw", lambda real: lambda self, _, task: real(self, 60, task))(patch)
-    patch.setattr(Views, "follow", lambda self, change: self.client in slow[1:] or follow(self, change))
+    patch.setattr(Views, "follow", lambda self, change: self.member_lease in slow[1:] or follow(self, change))
     for member in (first, b):
         stage.exits[member].set()
         await asyncio.sleep(2)
@@ -327,7 +327,7 @@ async def a_member_without_a_lease_gives_a_request_up(stage, patch):
     _, a, b = await stage.start(3)
     renew = claims.Claims.renew
     patch.setattr(
-        Claims, "renew", lambda self, event: self._client is services_of(b).lease or renew(self, event)
+        Claims, "renew", lambda self, event: self._member_lease is services_of(b).lease or renew(self, event)
     )
     await asyncio.sleep(3)
     refused = stage.request(b, timeout=1)

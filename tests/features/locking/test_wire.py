@@ -95,7 +95,7 @@ async def test_malformed_requests_are_counted_without_a_traceback(network, caplo
 async def test_a_malformed_report_costs_no_lock_and_no_grantor(network, monkeypatch, caplog):
     async def garble(self, sender, payload):
         response = await answer(self, sender, payload)
-        return left.pop() if left and response and self._client is services_of(b).lease else response
+        return left.pop() if left and response and self._member_lease is services_of(b).lease else response
 
     left, answer = [], claims.Claims.answer
     monkeypatch.setattr(claims.Claims, "answer", garble)

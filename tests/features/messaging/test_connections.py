@@ -10,7 +10,8 @@ import rapid
 from rapid._features.messaging import watch
 from rapid._features.messaging.exchange import Exchange
 from rapid._member.runtime.services import services_of
-from rapid._member.transport.calls import client, turns
+from rapid._member.transport.calls import caller as calls_caller
+from rapid._member.transport.calls import turns
 from rapid.testing import virtual
 from tests.features.messaging.listeners import Listener, listening
 
@@ -29,7 +30,7 @@ class Attempts:
 
 @pytest.fixture
 def attempts(monkeypatch):
-    found, connect = Attempts(), client.RemoteLink._connect
+    found, connect = Attempts(), calls_caller.RemoteLink._connect
 
     async def record(link):
         me = link.transport.me
@@ -41,7 +42,7 @@ def attempts(monkeypatch):
         finally:
             found.open[me] -= 1
 
-    monkeypatch.setattr(client.RemoteLink, "_connect", record)
+    monkeypatch.setattr(calls_caller.RemoteLink, "_connect", record)
     return found
 
 

@@ -23,7 +23,7 @@ from rapid._member.process.environment import MACHINE
 from rapid._member.runtime.feed import Feed
 from rapid._member.runtime.member_services import MemberServices
 from rapid._member.runtime.options import Options
-from rapid._member.runtime.services.lease_client import LeaseClient
+from rapid._member.runtime.services.member_lease import MemberLease
 from rapid.overlay.member import ClusterId
 from rapid.protocol.lease.offers import UNSTATED, Offer
 from rapid.protocol.outputs import Installed, LeaseRenewed
@@ -93,7 +93,7 @@ class Driver:
 class SameOffers(Mapping):
     """The offers of a view in which all members have entered the same contexts as this one."""
 
-    def __init__(self, view: View, lease: LeaseClient) -> None:
+    def __init__(self, view: View, lease: MemberLease) -> None:
         self._endpoints, self._lease = view.endpoints, lease
 
     def __getitem__(self, endpoint: Endpoint) -> tuple[Offer, ...]:
@@ -115,7 +115,7 @@ class Stage:
         self.feed = Feed()
         self.settings = Settings(lease=lease)
         self.driver = Driver()
-        self.lease = self.driver.lease = LeaseClient(self.driver, self.feed, self.settings, {})
+        self.lease = self.driver.lease = MemberLease(self.driver, self.feed, self.settings, {})
         self._services = MemberServices(self.feed, ME.endpoint, None, Options(settings=self.settings))
         self._services.attach(self.driver)
         self.counts = self.driver.counts

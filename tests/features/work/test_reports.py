@@ -210,7 +210,7 @@ async def test_the_hold_of_a_new_cluster_is_not_reported_as_a_missing_lease(monk
 
 async def test_a_lease_that_stays_missing_is_reported(monkeypatch):
     monkeypatch.setattr("rapid._features.work.reporter.LEASE_GRACE", 0)
-    monkeypatch.setattr("rapid._member.runtime.services.lease_client.LeaseClient.on_renewed", lambda *_: None)
+    monkeypatch.setattr("rapid._member.runtime.services.member_lease.MemberLease.on_renewed", lambda *_: None)
     with capture_logs() as logs:
         async with (
             rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster,

@@ -17,7 +17,7 @@ from typing import Any
 
 import rapid
 from benchmarks.peers.contract import exit_with_stdin, report
-from rapid._member.transport.calls import client as call_client
+from rapid._member.transport.calls import caller as calls_caller
 
 from . import store
 
@@ -104,7 +104,7 @@ def plant_early_save(registers: InMemory) -> None:
 
 def plant_resend() -> None:
     """Make the library believe that a broken connection has delivered nothing, so that it repeats calls."""
-    call_client.RemoteLink._was_sent = lambda self, call: False  # type: ignore[method-assign]  # the planted bug
+    calls_caller.RemoteLink._was_sent = lambda self, call: False  # type: ignore[method-assign]  # the planted bug
 
 
 async def call_for_ever(block: Any, client: int, history: int, stop: asyncio.Event) -> None:

@@ -53,7 +53,7 @@ def test_the_reference_begins_with_the_cluster_and_hides_internals() -> None:
     assert re.findall(r"(?m)^## `(.*)`", text)[0] == "rapid.Cluster"
     assert "Changes.close()" in text
     text = "".join(pages.render(api.page_of(module)) for module in api.modules())
-    assert [name for name in ("Changes.put", "Changes(", "lease_client", "LeaseClient") if name in text] == []
+    assert [name for name in ("Changes.put", "Changes(", "member_lease", "MemberLease") if name in text] == []
 
 
 def test_the_aliases_in_signatures_are_explained() -> None:

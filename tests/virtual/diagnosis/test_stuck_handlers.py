@@ -8,7 +8,7 @@ import pytest
 
 import rapid
 from rapid._member.transport import calls
-from rapid._member.transport.calls import client, service
+from rapid._member.transport.calls import service
 from rapid.testing import VirtualNetwork
 from tests.virtual.diagnosis.operator import Operator
 

@@ -9,7 +9,7 @@ from typing import Any, Self, override
 from rapid._base.values import named_in
 from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
-lazy from rapid._member.runtime.services.lease_client import LeaseClient
+lazy from rapid._member.runtime.services.member_lease import MemberLease
 lazy from rapid.views.token import FencingToken
 
 __all__ = ["Lease", "copy_context_without_work", "current", "guards"]
@@ -69,9 +69,9 @@ class Lease:
     end only with ``cancel_tasks=True``.
     """
 
-    def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:
+    def __init__(self, until: Callable[[], float], shared: MemberLease | None = None) -> None:
         self._until = until
-        self._client = shared
+        self._member_lease = shared
         self._clock = clock if shared is None else shared.clock
         self._holders: list[object] = []
 
@@ -83,8 +83,8 @@ class Lease:
         read this attribute, the next owner waits for the deadline even if :func:`rapid.discovery.directory`
         proves that this process has died.
         """
-        if self._client is not None:
-            self._client.share_deadline()
+        if self._member_lease is not None:
+            self._member_lease.share_deadline()
         return self._until()
 
     @property
@@ -106,9 +106,9 @@ class Lease:
         """Raise :class:`LeaseLost` unless the lease is valid now."""
         if not self.valid:
             problem = "the lease has ended, and another member may take over; stop the exclusive work now"
-            client = self._client
-            if client is not None and client.is_wanted and client.until <= self._clock():
-                problem += f"; {client.explain_lapse()}"
+            member_lease = self._member_lease
+            if member_lease is not None and member_lease.is_wanted and member_lease.until <= self._clock():
+                problem += f"; {member_lease.explain_lapse()}"
             raise LeaseLost(problem)
 
     async def lost(self) -> None:
@@ -127,16 +127,16 @@ class Lease:
 
     def __enter__(self) -> Self:
         """Keep a lease within the block, also without exclusive work. It takes a moment until it is valid."""
-        if self._client is not None:
+        if self._member_lease is not None:
             self._holders.append(holder := object())
-            self._client.acquire(holder)
+            self._member_lease.acquire(holder)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._client is not None and self._holders:
-            self._client.give_up(self._holders.pop())
+        if self._member_lease is not None and self._holders:
+            self._member_lease.give_up(self._holders.pop())
 
     @override
     def __repr__(self) -> str:
@@ -157,7 +157,11 @@ def copy_context_without_work() -> Context:
     return context
 
 
-def find_lease(client: LeaseClient) -> Lease:
+def find_lease(member_lease: MemberLease) -> Lease:
     """Return the current task's lease if the task does exclusive work of this member, else the member's."""
     lease = current.get()
-    return lease if lease is not None and lease._client is client else Lease(lambda: client.until, client)
+    return (
+        lease
+        if lease is not None and lease._member_lease is member_lease
+        else Lease(lambda: member_lease.until, member_lease)
+    )

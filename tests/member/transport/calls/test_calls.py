@@ -17,7 +17,7 @@ import pytest
 from rapid._base.grpc_import import grpc
 from rapid._member.process.loop_thread import loop_thread
 from rapid._member.transport.calls import PAYLOAD_LIMIT, Calls
-from rapid._member.transport.calls import client as call_client
+from rapid._member.transport.calls import caller as calls_caller
 from rapid._member.transport.calls import service as call_service
 from rapid._member.transport.calls.frames import NODE_ID, SENDER, Inbox
 from rapid._member.transport.streams import CALLS_METHOD
@@ -251,7 +251,7 @@ async def test_a_request_that_timed_out_before_the_connection_is_never_sent(
         await resolved.wait()
         return (host,)
 
-    monkeypatch.setattr(call_client, "resolve", resolve)
+    monkeypatch.setattr(calls_caller, "resolve", resolve)
     cancelled = a.call(b, b"cancelled")
     with pytest.raises(NotExecuted, match="could not be sent"):
         await a.call(b, b"late", timeout=0.01)
@@ -305,8 +305,8 @@ async def test_responses_that_are_ready_are_sent_before_a_member_closes(group: G
 @pytest.mark.parametrize(
     ("module", "limit", "value"),
     [
-        (call_client, "CALLER_CALLS_LIMIT", 3),
-        (call_client, "CALLER_BYTES_LIMIT", 300_000),
+        (calls_caller, "CALLER_CALLS_LIMIT", 3),
+        (calls_caller, "CALLER_BYTES_LIMIT", 300_000),
         (call_service, "RECEIVER_CALLS_LIMIT", 3),
         (call_service, "RECEIVER_BYTES_LIMIT", 300_000),
     ],
@@ -507,7 +507,7 @@ async def test_a_request_that_waited_half_its_timeout_is_refused(
 async def test_a_slow_connection_fails_its_calls_in_time_and_is_kept_for_later_ones(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(call_client, "CONNECT_TIMEOUT", 0.2)
+    monkeypatch.setattr(calls_caller, "CONNECT_TIMEOUT", 0.2)
     caller, slow, is_awake = await group.add(settings=Settings.local()), await group.add(), asyncio.Event()
     dial, dialled = caller.transport.dial, []
 

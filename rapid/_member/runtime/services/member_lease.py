@@ -5,8 +5,8 @@ at its own pace. Once all members have *released* a view, new owners can usually
 waiting for the old leases to expire (docs/internals/ownership.md). If this member released a view while one
 of its contexts still ran a lost item, that item would have two owners.
 
-So the client collects a release from every context that holds the lease, and only then releases the view at
-the node. Until then, a renewal does not extend ``LeaseClient.until``. The node renews the lease only while
+So this class collects a release from every context that holds the lease, and only then releases the view at
+the node. Until then, a renewal does not extend ``MemberLease.until``. The node renews the lease only while
 there is a holder.
 
 Releasing each view as soon as the node installs it would be simpler, but the node cannot know when work on
@@ -34,7 +34,7 @@ lazy from rapid.protocol.outputs import Installed, LeaseRenewed
 lazy from rapid.settings import Settings
 lazy from rapid.views.view import View
 
-__all__ = ["Block", "LeaseClient", "Version", "Work"]
+__all__ = ["Block", "MemberLease", "Version", "Work"]
 
 type Version = tuple[str, int]
 """The id of a cluster, and the version of a view in it."""
@@ -69,7 +69,7 @@ class Block(Work, Protocol):
         """Log that the items' state was not handed off, if they have any."""
 
 
-class LeaseClient:
+class MemberLease:
     """Shares one member's lease among its contexts, and announces their offers. Thread-safe.
 
     A context reads ``services.changes(first=True)``, and is a *holder* of the lease between :meth:`acquire`

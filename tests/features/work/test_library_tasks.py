@@ -14,7 +14,7 @@ from pymongo import AsyncMongoClient
 from pymongo.errors import AutoReconnect
 
 import rapid
-from rapid._features.work.shared_clients import STARTERS
+from rapid._features.work.library_tasks import STARTERS
 from tests.support.waiting import until
 
 from .counters import forever
