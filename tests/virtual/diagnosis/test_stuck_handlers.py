@@ -8,6 +8,7 @@ import pytest
 
 import rapid
 from rapid._member.transport import calls
+from rapid._member.transport.calls import caller as calls_caller
 from rapid._member.transport.calls import service
 from rapid.testing import VirtualNetwork
 from tests.virtual.diagnosis.operator import Operator
@@ -20,7 +21,7 @@ STUCK, HEALTHY = "eu", "us"
 def small_limits(monkeypatch):
     monkeypatch.setattr(service, "RECEIVER_CALLS_LIMIT", 40)
     monkeypatch.setattr(service, "RECEIVER_BYTES_LIMIT", 100_000)
-    for module in (calls, client):
+    for module in (calls, calls_caller):
         monkeypatch.setattr(module, "CALLER_CALLS_LIMIT", 20)
 
 
