@@ -355,6 +355,32 @@ async def test_a_client_beyond_the_limit_takes_another_server_or_is_told_why(net
 
 
 @virtual(seeds=2)
+async def test_a_full_seed_refers_clients_to_servers_that_they_do_not_know(network, monkeypatch):
+    monkeypatch.setattr(capacity, "MAX_CLIENTS", 2)
+    seed, other = await network.start(2)
+    clients = await add_clients(network, 4, seeds=[seed.endpoint])
+    await network.stop(other)
+    await network.until(lambda: not all(one.status.is_ready for one in clients))
+    servers = [seed, await network.add()]
+    await network.until(lambda: agree(servers, clients), 10)
+    await network.crash(*servers)
+    servers = [await network.add(seed.endpoint, seeds=[]), await network.add()]
+    await network.until(lambda: agree(servers, clients), 15)
+
+
+@virtual
+async def test_a_client_logs_each_new_cause_of_an_outage_once(network):
+    server = await network.add()
+    await add_clients(network, 1, seeds=[server.endpoint])
+    await network.crash(server)
+    await asyncio.sleep(30)
+    await network.add(server.endpoint, seeds=[], cluster_name="other")
+    await asyncio.sleep(30)
+    lines = [line for line in network.timeline().splitlines() if "has no current view" in line]
+    assert ["cluster_name" in line for line in lines] == [False, True]
+
+
+@virtual(seeds=2)
 async def test_a_client_that_runs_the_servers_program_gets_no_work_and_calls_the_owners(network):
     service = Service(network)
     servers = await service.start()
@@ -433,7 +459,7 @@ async def test_a_server_of_another_cluster_runs_no_call_of_a_client(network):
     await network.crash(seed, other)
     await network.add(other.endpoint, seeds=[], app=app)
     async with rapid.messages(client, "t") as peers:
-        with pytest.raises(rapid.NotExecuted, match="not in its view"):
+        with pytest.raises(rapid.NotExecuted, match="it is in another cluster"):
             await peers.call(other.endpoint, b"")
     assert not calls
 

@@ -13,5 +13,9 @@ The client sends nothing but its introduction, so it cannot influence the cluste
 NOT_A_MEMBER = (
     "a client is not a member, so it {}; use votes=False (--no-vote) in place of client=True (--client)"
 )
+REFERRALS = "rapid-servers-bin"
+"""The key under which a full server names other members, separated by commas, in a stream's metadata."""
+SAMPLE = 5
+"""How many members a full server names, and how many of its view a client dials before the seeds."""
 HEARTBEAT = 2.0
 """Seconds after which a server confirms that a client's view is still current. Part of the wire format."""
