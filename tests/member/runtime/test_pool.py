@@ -9,6 +9,7 @@ import pytest
 
 import rapid
 from rapid._member.runtime.pool_entry import GRACE
+from rapid.protocol.lease.offers import IDLE
 from rapid.testing import virtual
 from tests.support.waiting import wait_until
 
@@ -302,3 +303,14 @@ def test_a_hanging_close_on_a_thread_delays_neither_the_others_nor_the_exit():
         wait_until(lambda: closed)
         assert closed == [False]
         released.set()
+
+
+@virtual
+async def test_it_passes_over_agents_while_an_application_could_serve(network):
+    servers, client = await start(network, "a")
+    await network.add(metadata={"url": "agent", **IDLE})
+    await client.wait_for(2)
+    async with client.pool(Connection) as pool, client.pool(Connection, where=bool) as all_members:
+        assert (list_urls(pool), len(all_members)) == ("a", 2)
+        await network.stop(*servers)
+        await network.until(lambda: list_urls(pool) == "agent")
