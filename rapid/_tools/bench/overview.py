@@ -13,7 +13,8 @@ from rapid._tools.bench.sections import Cell, Section, list_caveats
 from rapid._tools.bench.tables import find_title, format_number
 
 HEADERS = ("EXPERIMENT", "SYSTEM", "N", "RUNS", "MEASURED", "MEDIAN", "RANGE", "NOTE")
-_QUANTITIES = OVER_SIZES | {name: ("removal_seconds", *OVER_SIZES[name]) for name in FAULTS}
+_TIMES = dict.fromkeys(START, "bootstrap_seconds") | dict.fromkeys(FAULTS, "removal_seconds")
+_QUANTITIES = OVER_SIZES | {name: (seconds, *OVER_SIZES[name]) for name, seconds in _TIMES.items()}
 
 
 def format_overview(found: Sequence[Section]) -> list[str]:
