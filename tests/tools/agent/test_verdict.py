@@ -45,6 +45,7 @@ def test_a_second_cluster_is_named_as_by_rapid_status():
             await network.add(address, seeds=[*one, two[0]], app=work)
         for address in two:
             outranked = await network.add(address, seeds=[*two, one[0]], app=work)
+        await network.until(lambda: len(outranked.view.offers) == 2)
         network.heal()
         found = await until_titled(network, outranked, "Second cluster")
         assert (await status(network, outranked)).problems == [found.code]

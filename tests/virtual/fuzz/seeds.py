@@ -8,7 +8,7 @@ from rapid.proto import value_parts
 from rapid.proto.codec import encode
 from rapid.proto.frames import FrameWriter
 from rapid.proto.pieces import Encoded, divided
-from rapid.protocol.messages import Decided, GossipBatch, Joiners, Message
+from rapid.protocol.messages import Decided, GossipBatch, Joiners, Leaving, Message, UpdateRequest
 from tests.protocol.harness import at
 
 from . import targets
@@ -107,4 +107,7 @@ def _overheard() -> list[tuple[object, Message]]:
     # only a crowd sends these, and it would dwarf the rest
     view, joiners = newcomer.configuration, (back.member, newcomer.member)
     report = Joiners(at(1), view.cluster_id, view.version, joiners, verified=True)
-    return [*said, (target.victim.member.endpoint, report)]
+    # and only a non-voter whose own reports reach no voter sends these
+    leaving = Leaving(at(5), newcomer.node_id, view.cluster_id, view.version)
+    update = UpdateRequest(at(5), newcomer.member, view.cluster_id, view.version)
+    return [*said, *((target.victim.member.endpoint, one) for one in (report, leaving, update))]
