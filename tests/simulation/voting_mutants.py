@@ -84,6 +84,8 @@ def late_update_requests_count(plant: pytest.MonkeyPatch) -> None:
         real(state, request, now)
 
     plant.setattr(Membership, "on_update_request", on_update_request)
+    # as a member of 0.13.0 does; otherwise such requests are too rare
+    plant.setattr("rapid.protocol.update_procedure.needs_help", lambda *_: True)
 
 
 def cut_may_leave_no_voter(plant: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from dataclasses import replace
+from statistics import median
 
 import pytest
 
@@ -12,8 +13,8 @@ from rapid.protocol.outputs import Installed
 from rapid.simulation import Processors, World
 
 
-def cluster(size, voters=3):
-    world = World(1, trace_limit=0)
+def cluster(size, voters=3, seed=1):
+    world = World(seed, trace_limit=0)
     members = world.add_members(voters) + world.add_members(size - voters, votes=False)
     world.start()
     world.expect_agreement(60.0)
@@ -63,9 +64,9 @@ def test_a_member_without_a_vote_stops_asking_when_its_doubt_is_over() -> None:
     assert world.stats()["random_syncs"] == before
 
 
-def crash_among_lease_holders():
+def crash_among_lease_holders(seed):
     """Return the longest queue of a slow voter after the crash of one of 100 members, and the world."""
-    world, members = cluster(100, voters=5)
+    world, members = cluster(100, voters=5, seed=seed)
 
     def release(address, event):
         if isinstance(event, Installed):
@@ -89,16 +90,15 @@ def crash_among_lease_holders():
 
 @pytest.mark.slow
 def test_a_new_view_queues_about_one_message_per_member_at_the_keeper() -> None:
-    longest, world = crash_among_lease_holders()
-    assert longest < 150
-    assert world.agreed()
-    assert not world.stats()["Evicted"]
+    queues, worlds = zip(*map(crash_among_lease_holders, (1, 2, 3)), strict=True)
+    assert median(queues) < 150  # a single peak varies by a third, with the phase of the renewals
+    assert all(world.agreed() and not world.stats()["Evicted"] for world in worlds)
 
 
 @pytest.mark.verify
 def test_the_check_finds_a_keeper_that_queries_all_at_once(monkeypatch) -> None:
     monkeypatch.setattr(keeper, "WINDOW", 10**6)
-    assert crash_among_lease_holders()[0] >= 150
+    assert median(crash_among_lease_holders(seed)[0] for seed in (1, 2, 3)) >= 150
 
 
 @pytest.mark.verify
