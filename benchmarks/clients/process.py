@@ -15,6 +15,9 @@ from typing import NoReturn
 
 import rapid
 
+TLS = rapid.TLS.from_environment()
+"""Shared, because deriving the keys from the secret is slow on purpose."""
+
 
 def tell(event: str, **fields: object) -> None:
     print(json.dumps({"event": event, "at": time.monotonic(), **fields}), flush=True)
@@ -52,12 +55,12 @@ async def serve(address: str) -> None:
 
 
 async def follow() -> None:
-    async with rapid.Cluster.from_environment(client=True) as cluster:
+    async with rapid.Cluster.from_environment(client=True, tls=TLS) as cluster:
         await report_views(cluster)
 
 
 async def visit() -> None:
-    async with rapid.Cluster.from_environment(client=True) as cluster:
+    async with rapid.Cluster.from_environment(client=True, tls=TLS) as cluster:
         shards: rapid.shards[int] = rapid.shards(cluster, 12, name="shards")
         async with shards:
             await shards.call(7, b"request")
