@@ -66,6 +66,8 @@ def find_arrivals(processes: Sequence[Process], view: Event) -> list[float]:
     """Return when each member or client of these processes first had this view, or a later one."""
     first: dict[tuple[int, int], float] = {}
     for process in processes:
+        if process.poll() is not None:
+            raise ChildProcessError(f"a process has ended with status {process.returncode}")
         for one in process.find("view"):
             if one["cluster"] == view["cluster"] and one["version"] >= view["version"]:
                 first.setdefault((process.pid, one["who"]), one["at"])

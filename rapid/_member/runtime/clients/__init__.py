@@ -15,7 +15,7 @@ NOT_A_MEMBER = (
 )
 REFERRALS = "rapid-servers-bin"
 """The key under which a full server names other members, separated by commas, in a stream's metadata."""
-SAMPLE = 5
+SAMPLE = 3
 """How many members a full server names, and how many of its view a client dials before the seeds."""
 HEARTBEAT = 2.0
 """Seconds after which a server confirms that a client's view is still current. Part of the wire format."""
