@@ -8,11 +8,14 @@ The schedule makes a view each second, so the servers are never idle. Linux only
 import argparse
 import os
 import signal
+import sys
 import time
 from pathlib import Path
 from statistics import median
 
 from benchmarks.clients.site import Event, Process, Site, find_arrivals, wait
+
+assert sys.platform == "linux", "it reads /proc, and sends signals"
 
 SEEDS = [f"127.0.0.1:{port}" for port in (27400, 27401, 27402)]
 WINDOW = 10.0

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TextIO
 
 from rapid._base.system.unix import os
 
@@ -26,7 +27,11 @@ class Namespace:
     is in it any more. Thus nothing is left behind, even when this process is killed.
     """
 
+    _file: TextIO
+
     def __init__(self) -> None:
+        if sys.platform != "linux":
+            raise OSError("network namespaces need Linux")
         with open(_CURRENT) as own:
             os.unshare(os.CLONE_NEWNET)
             try:
@@ -46,6 +51,8 @@ class Namespace:
     @contextmanager
     def entered(self) -> Iterator[None]:
         """Move this thread into the namespace, to open sockets there. Do not await inside the block."""
+        if sys.platform != "linux":
+            raise OSError("network namespaces need Linux")
         with open(_CURRENT) as own:
             os.setns(self._file.fileno())
             try:
