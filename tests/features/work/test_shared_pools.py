@@ -86,7 +86,8 @@ async def disturb(network, request, kind, fault, cancel_tasks):
         if leases:
             await asyncio.Future()
         leases.append(member.lease)
-        pollers.append(asyncio.create_task(poll(), context=Context() if cancel_tasks else None))
+        ends_tasks = cancel_tasks or kind is as_lock  # a lost lock always does
+        pollers.append(asyncio.create_task(poll(), context=Context() if ends_tasks else None))
         try:
             await asyncio.gather(request(LONG), request(LONG))
         finally:
