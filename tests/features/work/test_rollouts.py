@@ -292,6 +292,32 @@ async def test_work_follows_updates_of_the_metadata_with_its_state(network):
     assert DIFFERING not in [one.event for one in network.events]
 
 
+@virtual(seeds=5)
+async def test_a_member_cut_off_before_it_corrects_its_share_is_no_rollout(network):
+    relay = Relay()
+    app = relay.app(16, ring=ring_with(weight="size"))
+    first, *_, last = await network.start(4, app=app, metadata={"size": "1"})
+    await network.until(lambda: len(set(relay.owners.values())) == 4)
+    await last.update(metadata={"size": "2"})
+    network.partition(last)
+    await network.until(lambda: first.view.member(last.me.endpoint).metadata["size"] == "2")
+    assert first.view.offers[last.me.endpoint][0].weight == 1
+    await network.until(lambda: len(first.view.members) == 3)
+    await asyncio.sleep(60)  # the member that is cut off keeps its last view
+    assert DIFFERING not in [one.event for one in network.events]
+
+
+@virtual
+async def test_a_difference_that_only_a_member_without_work_sees_is_reported(network):
+    relay = Relay()
+    await network.add(app=relay.app(role="old"), metadata={"role": "old"})
+    await network.until(lambda: relay.owners)
+    # it excludes itself, as the owner's arguments do, so the owner sees no difference
+    standby = await network.add(app=relay.app(role="new"), metadata={"role": "spare"})
+    await network.until(lambda: DIFFERING in [one.event for one in network.events], timeout=30)
+    assert standby not in relay.owners.values()
+
+
 @virtual
 async def test_beside_an_offer_without_a_share_all_follow_their_arguments(network):
     """A member of 0.13.0 does so, and would otherwise disagree until a changed share is announced."""
