@@ -1,4 +1,4 @@
-"""What the monitor does so that a stream of joins and leaves hides no failure."""
+"""The monitor detects a failure during a stream of joins and leaves."""
 
 import pytest
 

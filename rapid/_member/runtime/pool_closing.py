@@ -14,6 +14,7 @@ from typing import Any, Never
 
 REASON = "the pool has closed this member's connections"
 TRANSIENT_FAILURE = 3
+"""The number of this channel state in gRPC's core. The public enum would import gRPC for every pool."""
 
 
 def close(one: Any, *names: str) -> object:

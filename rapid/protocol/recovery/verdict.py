@@ -1,4 +1,4 @@
-"""What a member does when it hears from a rival. The first row that applies decides.
+"""Chooses a member's response to a rival's message. The first row that applies decides.
 
 ======================================================================  ============
 The rival outranks this cluster, and the member can move there.         ``MOVE``
@@ -26,7 +26,7 @@ class Verdict(Enum):
 
 
 class Encounter(NamedTuple):
-    """What a member knows when a message of a rival arrives."""
+    """The facts that decide the response to a rival's message."""
 
     is_outranked: bool = False
     rival_has_quorum: bool = False

@@ -1,4 +1,4 @@
-"""What a member does when it hears from a rival, for every combination of the facts."""
+"""A member's response to a rival's message, for every combination of the facts."""
 
 from itertools import product
 
