@@ -197,7 +197,7 @@ def waits_for_a_lease(logs):
 
 
 async def test_the_hold_of_a_new_cluster_is_not_reported_as_a_missing_lease(monkeypatch):
-    monkeypatch.setattr("rapid._features.work.reporter.LEASE_GRACE", 1)
+    monkeypatch.setattr("rapid._features.work.reporter.FAILURE_GRACE", 1)
     settings = dataclasses.replace(rapid.Settings.local(), lease=2.0)
     with capture_logs() as logs:
         async with (
@@ -209,7 +209,7 @@ async def test_the_hold_of_a_new_cluster_is_not_reported_as_a_missing_lease(monk
 
 
 async def test_a_lease_that_stays_missing_is_reported(monkeypatch):
-    monkeypatch.setattr("rapid._features.work.reporter.LEASE_GRACE", 0)
+    monkeypatch.setattr("rapid._features.work.reporter.FAILURE_GRACE", 0)
     monkeypatch.setattr("rapid._member.runtime.services.member_lease.MemberLease.on_renewed", lambda *_: None)
     with capture_logs() as logs:
         async with (
