@@ -1,7 +1,7 @@
 """The first promise: what follows the last release's manual works, once the upgrade steps are applied.
 
-If a change breaks a program or a command here, put its step into the changelog's "Required actions" as a
-``diff`` block. If it removes a name from the reference, name that there as code.
+If a change breaks a program or a command here, put its step into the changelog's "Required actions", and
+its edit into ``upgrade_steps.EDITS``. If it removes a name from the reference, name that in a step as code.
 """
 
 import runpy
@@ -74,17 +74,7 @@ CHANGELOG = f"""
 
 ### Required actions
 
-- Drop `--old`, and write:
-
-  ```diff
-   start()
-  -f(a)
-  +f(a, b)
-  ```
-
-  ```diff
-  -, c=1
-  ```
+| `f` | Drop `--old`, and pass `b`. |
 
 ### Changed
 
@@ -100,7 +90,9 @@ CHANGELOG = f"""
 
 def test_only_the_required_actions_since_the_last_release_are_steps():
     actions = read_actions(CHANGELOG)
-    assert upgrade("start()\nf(a) + f(a) + h(0, c=1)", actions) == "start()\nf(a, b) + f(a) + h(0)"
+    assert upgrade("f(a) + h(a)", actions, [("pass `b`", "f(a)", "f(a, b)")]) == "f(a, b) + h(a)"
+    with pytest.raises(AssertionError, match="size"):
+        upgrade("f(size=1)", actions, [("Drop `size`", "size=1", "")])
     old = "## `m.f`\n```py\ndef f(size: int)\n```\n## `m.k`\n## `run`\n| `--old, --older N` | x |\n"
     new = "## `m.f`\n```py\ndef f()\n```\n## `run`\n"
     assert find_unannounced(old, new, actions) == [("`m.f`", "size"), ("`m.k`", "k"), ("`run`", "--older")]

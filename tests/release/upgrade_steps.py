@@ -1,10 +1,12 @@
 """The changelog's upgrade steps since the last release, in a form that can be applied to a program."""
 
 import re
-from textwrap import dedent
 
 from scripts.releases import LAST
 from scripts.uv import ROOT
+
+EDITS: list[tuple[str, str, str]] = []
+"""For each step that changes the last manual's code: words of the step, the old text and the new text."""
 
 
 def read_actions(changelog=None):
@@ -13,12 +15,10 @@ def read_actions(changelog=None):
     return "".join(re.findall(r"^### Required actions\n(.*?)(?=^##+ |\Z)", newer, re.MULTILINE | re.DOTALL))
 
 
-def upgrade(code, actions):
-    """Edit a program or a command: each ``diff`` block replaces its old text, wherever that occurs."""
-    for _, block in re.findall(r"^( *)```diff\n(.*?)^\1```", actions, re.MULTILINE | re.DOTALL):
-        lines = dedent(block).splitlines()
-        old, new = ("\n".join(line[1:] for line in lines if line[:1] != other) for other in "+-")
-        assert old, f"this step does not say where it applies:\n{block}"
+def upgrade(code, actions, edits=EDITS):
+    """Edit a program or a command: each edit replaces its old text, wherever that occurs."""
+    for step, old, new in edits:
+        assert step in actions, f"no required action says {step!r}"
         code = code.replace(old, new)
     return code
 
