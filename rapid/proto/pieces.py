@@ -19,8 +19,8 @@ from rapid.proto import rapid_pb2 as pb
 from rapid.proto import value_parts, values, work
 from rapid.proto.members import MEMBERS, encode_members
 from rapid.proto.value_parts import Part
+from rapid.protocol.lineage import PREDECESSORS_LIMIT
 from rapid.protocol.messages import Cuts, Decided, GossipBatch, Message, NewClusterForced, Snapshot
-from rapid.protocol.recovery.lineage import PREDECESSORS_LIMIT
 
 # Upper bounds for the encoded size of each kind of field, without its strings.
 _FIELDS = 96 + 18 * PREDECESSORS_LIMIT

@@ -61,8 +61,12 @@ The other folders
 -----------------
 
 ``join/`` is the joiner's side of a join, and ``admission/`` the members' side. ``epoch/audience.py`` and
-``epoch/sweep.py`` let a few voters decide for a large cluster (section 5). Two folders go beyond the paper:
-``lease/`` grants the leases for exclusive work, and ``recovery/`` handles lost quorums and second clusters.
+``epoch/sweep.py`` let a few voters decide for a large cluster (section 5). Four folders go beyond the paper.
+``lease/`` and ``lease_roles/`` grant the leases for exclusive work, ``clearance/`` withholds them while a
+second cluster may work, and ``recovery/`` handles lost quorums and merges clusters.
+
+``Context`` holds parts of ``lease/`` and ``clearance/``, and all other folders use it. A contract in
+``pyproject.toml`` has the whole order.
 
 ``rapid/_member/runtime/__init__.py`` continues this tour, from the driver to the application's callback.
 """

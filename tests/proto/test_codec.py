@@ -28,6 +28,7 @@ from rapid.proto.values import (
     VOTERS_LIMIT,
 )
 from rapid.protocol.catch_up import CUTS_LIMIT
+from rapid.protocol.lineage import PREDECESSORS_LIMIT
 from rapid.protocol.messages import (
     Cuts,
     GossipBatch,
@@ -39,7 +40,6 @@ from rapid.protocol.messages import (
     Restarted,
     Snapshot,
 )
-from rapid.protocol.recovery.lineage import PREDECESSORS_LIMIT
 from tests.support.markers import slow_except
 
 from .strategies import ANY, ME, messages

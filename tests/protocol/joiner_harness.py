@@ -9,7 +9,7 @@ from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
 from rapid.protocol.messages import JoinReply, JoinRequest, JoinStatus, Message
 from rapid.protocol.outputs import Discover, Send
-from rapid.protocol.recovery.roll_call import RollCall
+from rapid.protocol.roll_call import RollCall
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.support.node_ids import id_of

@@ -15,7 +15,7 @@ from rapid.protocol.known_peers import KnownPeers
 from rapid.protocol.messages import Probe, Restarted
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import HealthCheckRequest, NetworkQuality, Notify, Rejected, Reply, Send
-from rapid.protocol.recovery.ranking import ClusterSummary
+from rapid.protocol.ranking import ClusterSummary
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
 from tests.protocol.process import LAN, removal, state_of

@@ -13,7 +13,7 @@ from rapid.protocol.lease import keeper, own_lease, ownership
 from rapid.protocol.lease.keeper import LeaseKeeper
 from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.lease.ownership import Ownership
-from rapid.protocol.lease.relay import Relay
+from rapid.protocol.lease_roles.relay import Relay
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import Lease
 

@@ -51,8 +51,8 @@ from rapid.protocol.messages import (
 )
 from rapid.protocol.node import Node
 from rapid.protocol.parts import Parts
-from rapid.protocol.recovery.roll_call import RollCall
 from rapid.protocol.recovery.succession import Succession
+from rapid.protocol.roll_call import RollCall
 from rapid.protocol.states import Rejoining
 from rapid.protocol.steps import STEPS
 from tests.consensus import mutants as instances

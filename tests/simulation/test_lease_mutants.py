@@ -5,10 +5,10 @@ from collections.abc import Callable
 import pytest
 
 from rapid.simulation.random_worlds.owning import Owning
-from tests.protocol.lease import test_leasing as leases
 from tests.protocol.lease import test_own_lease as own
 from tests.protocol.lease import test_ownership as rules
-from tests.protocol.lease import test_relay as relays
+from tests.protocol.lease_roles import test_leasing as leases
+from tests.protocol.lease_roles import test_relay as relays
 from tests.support.markers import slow_except
 
 from . import lease_mutants as mutants

@@ -11,7 +11,7 @@ import pytest
 
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.member import Endpoint, Member
-from rapid.protocol.admission.crowd import CROWD
+from rapid.protocol.epoch.crowd import CROWD
 from rapid.protocol.messages import GossipBatch, Leaving, NewClusterForced
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.settings import Settings

@@ -5,17 +5,18 @@ from math import inf
 import pytest
 
 from rapid.overlay import configuration
+from rapid.protocol.clearance import embargo
+from rapid.protocol.clearance.absence import Absence
 from rapid.protocol.context import Context
-from rapid.protocol.lease.leasing import Leasing
 from rapid.protocol.lease.renewal import Renewal
+from rapid.protocol.lease_roles.leasing import Leasing
 from rapid.protocol.persistence import Persistence
-from rapid.protocol.recovery import embargo, search
-from rapid.protocol.recovery.absence import Absence
+from rapid.protocol.recovery import search
 from rapid.protocol.recovery.rivals import Rivals
 from rapid.protocol.states import Rejoining
 from rapid.simulation.random_worlds.durable_voters import DurableVoters
 from rapid.simulation.random_worlds.reseeding import Reseeding
-from tests.protocol.recovery import test_absence as absences
+from tests.protocol.clearance import test_absence as absences
 from tests.protocol.recovery import test_one_owner as cases
 from tests.support.markers import SLOW
 

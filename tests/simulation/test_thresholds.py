@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 import rapid
-from rapid.protocol.admission import crowd
+from rapid.protocol.epoch import crowd
 from rapid.protocol.epoch.proposer import Proposer
 from rapid.simulation.random_worlds.by_seed import kind_of
 from rapid.simulation.random_worlds.random_faults import RandomFaults

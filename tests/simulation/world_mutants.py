@@ -26,10 +26,10 @@ from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import Event, ForceNewClusterRejected, JoinDelayed, QuorumRestored, Save
 from rapid.protocol.parts import Parts, State
 from rapid.protocol.persistence import Persistence
+from rapid.protocol.ranking import ClusterSummary
 from rapid.protocol.recovery import rivals
-from rapid.protocol.recovery.ranking import ClusterSummary
-from rapid.protocol.recovery.roll_call import RollCall
 from rapid.protocol.recovery.succession import Succession
+from rapid.protocol.roll_call import RollCall
 from rapid.protocol.states import Joining, Rejoining
 from rapid.protocol.steps import STEPS, member
 

@@ -35,7 +35,7 @@ PATHS = {
     # All other paths too. These are longer scenarios, and tests that need protoc or all extras.
     LIBRARY: """
         protocol/clusters protocol/join/test_bootstrap_election.py protocol/join/test_damping.py
-        protocol/recovery/test_absence.py protocol/recovery/test_forced_by_mistake.py
+        protocol/clearance/test_absence.py protocol/recovery/test_forced_by_mistake.py
         protocol/recovery/test_one_owner.py protocol/recovery/test_restarted_majority.py
         proto/test_generated.py test_public_surface.py::test_every_public_callable_has_a_signature
     """,

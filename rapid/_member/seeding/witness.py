@@ -14,11 +14,11 @@ from rapid._member.seeding.listed_names import ListedNames
 from rapid._member.seeding.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, SeedProvider
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
+from rapid.protocol.clearance.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, listing_validity, wait_unit
+from rapid.protocol.clearance.siblings import SEARCH_VALIDITY, Sibling, SiblingSearch
+from rapid.protocol.clearance.witness import NO_DETAILS, Details
 from rapid.protocol.lease.drift import at_most
 from rapid.protocol.reasons import Cause, Reason
-from rapid.protocol.recovery.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, listing_validity, wait_unit
-from rapid.protocol.recovery.siblings import SEARCH_VALIDITY, Sibling, SiblingSearch
-from rapid.protocol.recovery.witness import NO_DETAILS, Details
 from rapid.settings import Settings
 
 WITNESS = "the witness"

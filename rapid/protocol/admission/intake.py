@@ -4,7 +4,7 @@ from math import inf
 
 from rapid.detection.delays import Delays
 from rapid.overlay.member import Endpoint, Member
-from rapid.protocol.admission.crowd import LIMIT
+from rapid.protocol.epoch.crowd import LIMIT
 from rapid.settings import Settings
 
 STRETCH = 3

@@ -28,7 +28,7 @@ from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
-from rapid.protocol.epoch.gossip import Gossip, GossipEntry
+from rapid.protocol.gossip import Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
 
 RANKS = 64

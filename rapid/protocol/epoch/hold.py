@@ -16,7 +16,7 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.convergecast import find_root
-from rapid.protocol.epoch.gossip import Gossip
+from rapid.protocol.gossip import Gossip
 
 HOLD = 2
 """The probe intervals for which a report holds back joins and leaves."""

@@ -16,9 +16,9 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint, Member
-from rapid.protocol.admission.crowd import needs_no_alerts
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.alert_batch import AlertBatch
+from rapid.protocol.epoch.crowd import needs_no_alerts
 from rapid.protocol.epoch.timer import Timer
 from rapid.protocol.lease.offers import has_offers
 

@@ -3,9 +3,9 @@
 A member that is cut off keeps an old view, so the view alone cannot say who may work. A lease is safe because
 of four rules:
 
-1. ``leasing.py``: a lease on a version needs grants from a majority of the voters, and a voter grants none
-   after it has voted for the next version. A decision needs a majority too, so no majority grants a lease
-   after it.
+1. ``lease_roles/leasing.py``: a lease on a version needs grants from a majority of the voters, and a voter
+   grants none after it has voted for the next version. A decision needs a majority too, so no majority grants
+   a lease after it.
 2. ``own_lease.py`` and ``keeper.py``: a lease is measured from a moment before the voters granted it. It
    therefore expires at most one lease duration after the decision, however late its messages arrive.
 3. ``rapid/_features/work/``: ``supervisor.py`` and ``guard.py`` stop the old owner's work before that expiry.

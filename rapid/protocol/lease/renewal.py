@@ -7,7 +7,7 @@ this, with times as fractions of a lease, counted from the grants of its present
 =========  ====  ===========================================================================================
 FIRST      0.24  It asks the first voter, and its *stand-in*: another keeper that has served it last.
 WIDENING   0.34  Each ``STEP`` adds the next voter. Unless a keeper has answered lately, this member may be
-                 cut off from them, so it also asks one neighbour to pass its own lease on (``relay.py``).
+                 cut off from them, so it also asks one neighbour to pass its own lease on (``Relay``).
 LAST_CALL  0.60  It adds the remaining voters at once, and asks ``RELAYS`` neighbours instead of one.
 EXPIRED    0.80  The work is cancelled. The member keeps asking, at longer and longer intervals.
 =========  ====  ===========================================================================================

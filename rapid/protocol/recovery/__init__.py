@@ -1,1 +1,1 @@
-"""Recovery: how clusters are founded, find and rank each other, and become one (docs/internals/design.md)."""
+"""Recovery: how clusters find each other and become one, or replace a lost one (docs/internals/design.md)."""

@@ -9,7 +9,7 @@ from rapid.protocol.context import Context
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.protocol.outputs import ForceNewClusterRejected
-from rapid.protocol.recovery.roll_call import RollCall
+from rapid.protocol.roll_call import RollCall
 
 TIMEOUT = 4.0
 """How long the roll call lasts, in probe timeouts."""

@@ -10,7 +10,7 @@ from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.outcome import GaveUp, Outcome
 from rapid.protocol.leave_procedure import LeaveProcedure
 from rapid.protocol.messages import Snapshot
-from rapid.protocol.recovery.ranking import ClusterSummary
+from rapid.protocol.ranking import ClusterSummary
 
 
 class Move:

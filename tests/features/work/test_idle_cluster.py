@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 
 import rapid
+from rapid.protocol.clearance.absence import Absence
 from rapid.protocol.recovery import search
-from rapid.protocol.recovery.absence import Absence
 from rapid.testing import VirtualNetwork
 
 from .counters import forever

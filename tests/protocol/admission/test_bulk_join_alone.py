@@ -12,8 +12,8 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.bulk_join import AT_ONCE, BulkJoin
 from rapid.protocol.admission.cohort import FANOUT
-from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.admission.joiner_probes import JoinerProbes
+from rapid.protocol.epoch.crowd import CROWD
 from rapid.protocol.messages import Joiners, JoinReply, JoinStatus, ObserveRequest, Probe, Snapshot
 from rapid.protocol.outputs import Reply, Send
 from rapid.settings import Settings

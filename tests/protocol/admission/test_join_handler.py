@@ -13,8 +13,8 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.levels import explain_outdated
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.admission.join_handler import MAX_VERSIONS_AHEAD
+from rapid.protocol.epoch.crowd import CROWD
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     Decided,

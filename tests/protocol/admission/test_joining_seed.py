@@ -7,7 +7,7 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member
-from rapid.protocol.admission.crowd import CROWD
+from rapid.protocol.epoch.crowd import CROWD
 from rapid.protocol.messages import (
     Joiners,
     JoinReply,

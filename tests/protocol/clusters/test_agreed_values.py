@@ -8,7 +8,7 @@ from rapid.errors import ConfigurationError
 from rapid.overlay.agreed_values import DELETION, NAMES_LIMIT, TOTAL_LIMIT, VALUE_LIMIT, AgreedValues, Value
 from rapid.overlay.cut import Cut
 from rapid.proto.codec import encode
-from rapid.protocol.recovery.embargo import embargo_time
+from rapid.protocol.clearance.embargo import embargo_time
 from rapid.settings import Settings
 from rapid.simulation import World
 

@@ -13,9 +13,9 @@ from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member
-from rapid.protocol.admission import crowd, join_handler
+from rapid.protocol.admission import join_handler
 from rapid.protocol.admission.joiner_probes import JoinerProbes
-from rapid.protocol.epoch import agreement, epoch
+from rapid.protocol.epoch import agreement, crowd, epoch
 from rapid.protocol.messages import (
     Admitted,
     ConfigurationRequest,

@@ -26,7 +26,7 @@ from rapid.protocol.epoch.agreement import (
     STAGGERED_COORDINATORS,
     Agreement,
 )
-from rapid.protocol.epoch.gossip import Gossip
+from rapid.protocol.gossip import Gossip
 from rapid.protocol.messages import GossipBatch
 from rapid.settings import Settings
 from tests.detection.monitor_harness import queue_up

@@ -8,7 +8,7 @@ import pytest
 from rapid._member.runtime.journal import Journal
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member, NodeId
-from rapid.protocol.admission.crowd import CROWD
+from rapid.protocol.epoch.crowd import CROWD
 from rapid.protocol.epoch.epoch import Epoch
 from tests.protocol.epoch.test_convergecast import ALL_RINGS, ROOT, VIEW, Proband, down
 from tests.virtual.availability.membership import form

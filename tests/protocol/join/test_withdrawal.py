@@ -14,7 +14,7 @@ from rapid.protocol.messages import (
     JoinStatus,
     Leaving,
 )
-from rapid.protocol.recovery.roll_call import RollCall
+from rapid.protocol.roll_call import RollCall
 from rapid.settings import Settings
 from tests.protocol.builders import configuration
 from tests.protocol.harness import at

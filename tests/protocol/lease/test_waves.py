@@ -2,9 +2,9 @@
 
 import pytest
 
+from rapid.protocol.clearance.embargo import embargo_time
 from rapid.protocol.messages import LeaseMessage, Probe
 from rapid.protocol.outputs import Installed, LeaseRenewed, Left
-from rapid.protocol.recovery.embargo import embargo_time
 from rapid.simulation import ANY, Link, Uniform
 from tests.protocol.epoch.test_requests import start
 from tests.protocol.lease.spikes import Service

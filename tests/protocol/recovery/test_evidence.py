@@ -3,9 +3,9 @@
 import pytest
 
 from rapid.errors import StateError
+from rapid.protocol.clearance.embargo import embargo_time
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.protocol.outputs import LeaseRenewed
-from rapid.protocol.recovery.embargo import embargo_time
 from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, Process, founder
 from tests.protocol.situations import HERE, OTHER, evicted, joining, member, run

@@ -10,6 +10,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.context import Context
+from rapid.protocol.lineage import Lineage
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import Leaving, Message, NewClusterForced
 from rapid.protocol.outputs import (
@@ -20,8 +21,7 @@ from rapid.protocol.outputs import (
     QuorumLost,
     QuorumRestored,
 )
-from rapid.protocol.recovery.lineage import Lineage
-from rapid.protocol.recovery.ranking import ClusterSummary
+from rapid.protocol.ranking import ClusterSummary
 from rapid.settings import Settings
 from rapid.simulation import Process, ScenarioError, World
 from tests.protocol.builders import new_node

@@ -6,7 +6,9 @@ import pytest
 
 from rapid.errors import StateError
 from rapid.overlay.member import ClusterId
+from rapid.protocol.clearance.embargo import embargo_time
 from rapid.protocol.context import ANY_NODE, Context
+from rapid.protocol.lineage import Lineage
 from rapid.protocol.messages import (
     EmbargoNotice,
     JoinReply,
@@ -21,9 +23,7 @@ from rapid.protocol.messages import (
     ProbeAck,
 )
 from rapid.protocol.outputs import LeaseRenewed, MergeFailed, OtherClusterFound, Outranked
-from rapid.protocol.recovery.embargo import embargo_time
-from rapid.protocol.recovery.lineage import Lineage
-from rapid.protocol.recovery.ranking import ClusterSummary
+from rapid.protocol.ranking import ClusterSummary
 from rapid.protocol.recovery.rivals import MAX_BACKOFF, REMEMBERED
 from rapid.protocol.recovery.search import ECHO, STAND_IN
 from tests.protocol.harness import at, view

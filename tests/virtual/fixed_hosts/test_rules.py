@@ -6,12 +6,12 @@ from random import Random
 
 import pytest
 
+from rapid.protocol.clearance.gathering import Gathering
 from rapid.protocol.founding_rules import decide
 from rapid.protocol.join import founding
 from rapid.protocol.join.contacts import Contacts
 from rapid.protocol.join.seed_answers import Answer, SeedAnswers
 from rapid.protocol.outputs import Installed
-from rapid.protocol.recovery.gathering import Gathering
 from rapid.simulation import World
 from tests.virtual.fixed_hosts.cases import Case, Style
 from tests.virtual.fixed_hosts.run import Run, TwoOwners, Work

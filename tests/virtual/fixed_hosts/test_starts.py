@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 
 from rapid.protocol import transitions
+from rapid.protocol.clearance.gathering import Gathering
 from rapid.protocol.join.founding import Founding
-from rapid.protocol.recovery.gathering import Gathering
 from rapid.testing import VirtualNetwork
 from tests.virtual.connections.replicas import Replicas
 from tests.virtual.fixed_hosts.run import TwoOwners

@@ -11,7 +11,7 @@ import rapid
 from rapid._member.seeding.kubernetes.pods import list_replicas
 from rapid._member.seeding.seeds import CurrentProvider
 from rapid._member.seeding.witness import Platform
-from rapid.protocol.recovery.witness import Details
+from rapid.protocol.clearance.witness import Details
 
 from .deployment import GRACE, Deployment
 

@@ -8,8 +8,8 @@ import pytest
 import rapid
 from rapid import discovery
 from rapid._member.seeding.witness import find_platform
-from rapid.protocol.recovery.siblings import Sibling, Siblings
-from rapid.protocol.recovery.witness import Details, Witness
+from rapid.protocol.clearance.siblings import Sibling, Siblings
+from rapid.protocol.clearance.witness import Details, Witness
 from rapid.testing import VirtualNetwork, virtual
 
 from .platforms import Api

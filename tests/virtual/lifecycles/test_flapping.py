@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from rapid.protocol.recovery.listing import Listing
+from rapid.protocol.clearance.listing import Listing
 
 from .flapping import run_flapping
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 import rapid
-from rapid.protocol.recovery.witness import Witness
+from rapid.protocol.clearance.witness import Witness
 from rapid.testing import VirtualNetwork
 
 SHARDS = 4

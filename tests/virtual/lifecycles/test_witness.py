@@ -11,9 +11,9 @@ import pytest
 import rapid
 from rapid import discovery
 from rapid._tools.agent.agent_config import AgentConfig
-from rapid.protocol.recovery.absence import Absence
-from rapid.protocol.recovery.listing import Listing
-from rapid.protocol.recovery.witness import Witness
+from rapid.protocol.clearance.absence import Absence
+from rapid.protocol.clearance.listing import Listing
+from rapid.protocol.clearance.witness import Witness
 from rapid.testing import VirtualNetwork, virtual
 
 from .deployment import Deployment

@@ -27,8 +27,8 @@ from rapid._member.seeding.kubernetes.releases import list_siblings, require_all
 from rapid._member.seeding.witness import Platform
 from rapid._member.transport.daemon_thread import on_daemon_thread
 from rapid.overlay.member import Endpoint
-from rapid.protocol.recovery.siblings import Sibling
-from rapid.protocol.recovery.witness import Details
+from rapid.protocol.clearance.siblings import Sibling
+from rapid.protocol.clearance.witness import Details
 
 PAGE = 500
 TIMEOUT = 4.0

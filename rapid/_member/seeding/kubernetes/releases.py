@@ -8,7 +8,7 @@ from lightkube.models.core_v1 import Pod
 
 from rapid._member.seeding.kubernetes.pods import by_age, find_declared, list_containers, list_replicas
 from rapid.errors import SettingsError
-from rapid.protocol.recovery.siblings import Sibling
+from rapid.protocol.clearance.siblings import Sibling
 
 _TERM = re.compile(r"(?:[^,(]|\([^)]*\))+")
 _ONE_RELEASE = re.compile(r"([\w./-]*[-_./])?(version|revision|hash|chart)(\s*==?.*|\s+in\s*\([^,]*\))")

@@ -3,9 +3,9 @@
 from math import inf
 from random import Random
 
+from rapid.protocol.clearance.embargo import embargo_time
 from rapid.protocol.lease.offers import OFFERS, Offer, encode_offers
 from rapid.protocol.outputs import Evicted, LeaseRenewed
-from rapid.protocol.recovery.embargo import embargo_time
 from rapid.settings import Settings
 from rapid.simulation import Link, Processors, Uniform, World
 from rapid.simulation.random_worlds.checks import EndNotifications, Stability

@@ -17,9 +17,9 @@ from rapid.protocol.founding_rules import Rule
 from rapid.protocol.lease.keeper import LeaseKeeper
 from rapid.protocol.lease.offers import has_offers
 from rapid.protocol.lease.own_lease import NUMBER_BITS
-from rapid.protocol.lease.relay import Relay
 from rapid.protocol.lease.renewal import MOMENT
-from rapid.protocol.lease.starvation import Starvation
+from rapid.protocol.lease_roles.relay import Relay
+from rapid.protocol.lease_roles.starvation import Starvation
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, ProbeAck
 from rapid.protocol.outputs import LeaseRenewed
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from rapid.protocol.clearance.siblings import Sibling, SiblingSearch
+from rapid.protocol.clearance.witness import Details
 from rapid.protocol.messages import ProbeAck
-from rapid.protocol.recovery.siblings import Sibling, SiblingSearch
-from rapid.protocol.recovery.witness import Details
-from tests.protocol.recovery.test_witness_alone import FRESH, INFORMED, ME, STRANGER, WAIT, A, B, C, Replica
+from tests.protocol.clearance.test_witness_alone import FRESH, INFORMED, ME, STRANGER, WAIT, A, B, C, Replica
 from tests.protocol.situations import ELSEWHERE, HERE
 
 

@@ -5,11 +5,11 @@ from collections import Counter
 import pytest
 
 from rapid.overlay.member import Endpoint
+from rapid.protocol.clearance.embargo import embargo_time
 from rapid.protocol.lease.drift import DRIFT
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, Message
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import LeaseRenewed
-from rapid.protocol.recovery.embargo import embargo_time
 from rapid.settings import Settings
 from tests.protocol.harness import Net, agree, at, view
 

@@ -4,10 +4,10 @@ from math import inf
 
 import pytest
 
+from rapid.protocol.clearance.embargo import SERIALS_AHEAD, Embargo, embargo_time
 from rapid.protocol.messages import EmbargoNotice
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import Outranked
-from rapid.protocol.recovery.embargo import SERIALS_AHEAD, Embargo, embargo_time
 from rapid.settings import Settings
 from tests.protocol.harness import at
 from tests.protocol.situations import ELSEWHERE, FORMER

@@ -6,12 +6,12 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Member, NodeId
+from rapid.protocol.clearance.embargo import tolerated_delay
+from rapid.protocol.clearance.witness import ASKED_FOR_CLEARANCE, PEERS_PER_ROUND, Details
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.events import VotersDropped
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.protocol.outputs import Notify, Send
-from rapid.protocol.recovery.embargo import tolerated_delay
-from rapid.protocol.recovery.witness import ASKED_FOR_CLEARANCE, PEERS_PER_ROUND, Details
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at

@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from rapid.protocol.recovery.listing import (
+from rapid.protocol.clearance.listing import (
     DEFAULT_WAIT,
     SHORTEST_WAIT,
     Listing,

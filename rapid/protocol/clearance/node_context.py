@@ -1,4 +1,4 @@
-"""The attributes of ``Context`` that the recovery classes use. Importing ``Context`` would be circular."""
+"""The attributes of ``Context`` that this folder uses. ``Context`` holds its classes, and imports them."""
 
 from collections import Counter
 from random import Random
@@ -6,20 +6,17 @@ from typing import Protocol
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, NodeId
-from rapid.protocol.epoch.gossip import Gossip
+from rapid.protocol.clearance.embargo import Embargo
+from rapid.protocol.gossip import Gossip
+from rapid.protocol.lineage import Lineage
 from rapid.protocol.options import NodeOptions
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.own_writes import OwnWrites
-from rapid.protocol.recovery.embargo import Embargo
-from rapid.protocol.recovery.lineage import Lineage
 from rapid.settings import Settings
 
 
 class NodeContext(Protocol):
-    """The shared state of a node that the recovery classes use, as a type that avoids a circular import.
-
-    :class:`rapid.protocol.context.Context` describes each attribute.
-    """
+    """The shared state of a node. :class:`rapid.protocol.context.Context` describes each attribute."""
 
     me: Endpoint
     options: NodeOptions

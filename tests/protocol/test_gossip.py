@@ -14,7 +14,7 @@ from rapid.detection.delays import Delays
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.protocol.epoch.gossip import COMPACTION, QUICK_BATCHES, Gossip, GossipEntry
+from rapid.protocol.gossip import COMPACTION, QUICK_BATCHES, Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
 from rapid.settings import Settings
 from tests.protocol.harness import at

@@ -12,11 +12,11 @@ from typing import Protocol
 from rapid.overlay.agreed_values import ERA, Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.clearance.embargo import embargo_time, tolerated_delay
+from rapid.protocol.clearance.node_context import NodeContext
+from rapid.protocol.clearance.witness import Witness
 from rapid.protocol.lease.drift import at_most
 from rapid.protocol.messages import ProbeAck
-from rapid.protocol.recovery.embargo import embargo_time, tolerated_delay
-from rapid.protocol.recovery.node_context import NodeContext
-from rapid.protocol.recovery.witness import Witness
 
 QUESTIONS = 3
 """How often the founder is probed, one ``probe_timeout`` apart."""

@@ -8,9 +8,9 @@ from zlib import crc32
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
-from rapid.protocol.join.contacts import count_hosts
+from rapid.protocol.clearance.node_context import NodeContext
+from rapid.protocol.founding_rules import count_hosts
 from rapid.protocol.messages import Probe, ProbeAck
-from rapid.protocol.recovery.node_context import NodeContext
 
 SEEDS_LIMIT = 1024
 IDENTIFYING = 16

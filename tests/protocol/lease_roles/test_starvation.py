@@ -6,11 +6,11 @@ import pytest
 
 from rapid.protocol.context import ANY_NODE, Context
 from rapid.protocol.lease.renewal import list_keepers
-from rapid.protocol.lease.starvation import Starvation
+from rapid.protocol.lease_roles.starvation import Starvation
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseRequest, ProbeAck
 from rapid.protocol.options import NodeOptions
 from tests.protocol.harness import Net, agree, at, view
-from tests.protocol.lease.test_leasing import form, use
+from tests.protocol.lease_roles.test_leasing import form, use
 
 
 @pytest.fixture

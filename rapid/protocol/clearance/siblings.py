@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
+from rapid.protocol.clearance.embargo import tolerated_delay
+from rapid.protocol.clearance.node_context import NodeContext
 from rapid.protocol.lease.drift import at_least
 from rapid.protocol.messages import ProbeAck
-from rapid.protocol.recovery.embargo import tolerated_delay
-from rapid.protocol.recovery.node_context import NodeContext
 
 SEARCH_VALIDITY = 0.5
 """The fraction of the witness's wait for which a search is recent enough for a census."""

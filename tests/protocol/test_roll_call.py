@@ -6,7 +6,7 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.protocol.messages import ProbeAck
-from rapid.protocol.recovery.roll_call import RollCall
+from rapid.protocol.roll_call import RollCall
 from tests.protocol.fakes import named
 from tests.protocol.situations import ELSEWHERE, HERE, OTHER
 

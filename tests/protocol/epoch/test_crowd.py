@@ -1,9 +1,8 @@
 """A seed counts the joiners that wait for it."""
 
-from rapid.protocol.admission import crowd as crowds
-from rapid.protocol.admission.crowd import CROWD, Crowd
-
-from .joiners import joiner, request
+from rapid.protocol.epoch import crowd as crowds
+from rapid.protocol.epoch.crowd import CROWD, Crowd
+from tests.protocol.admission.joiners import joiner, request
 
 
 def waiting(crowd):

@@ -10,13 +10,13 @@ from rapid.overlay.agreed_values import ERA, AgreedValues, Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Member, NodeId
+from rapid.protocol.clearance.absence import QUESTIONS
+from rapid.protocol.clearance.embargo import embargo_time, tolerated_delay
+from rapid.protocol.clearance.witness import Witness
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.messages import ProbeAck
 from rapid.protocol.outputs import Send
-from rapid.protocol.recovery.absence import QUESTIONS
-from rapid.protocol.recovery.embargo import embargo_time, tolerated_delay
-from rapid.protocol.recovery.witness import Witness
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at

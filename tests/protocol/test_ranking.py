@@ -7,7 +7,7 @@ import pytest
 from rapid.overlay.member import ClusterId
 from rapid.protocol.messages import ProbeAck
 from rapid.protocol.options import NodeOptions
-from rapid.protocol.recovery.ranking import ClusterSummary, may_move, outranks
+from rapid.protocol.ranking import ClusterSummary, may_move, outranks
 from tests.protocol.harness import at
 from tests.protocol.situations import OTHER
 

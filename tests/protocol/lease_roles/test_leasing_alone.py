@@ -11,9 +11,9 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.lease.drift import at_least, at_most
-from rapid.protocol.lease.leasing import Leasing
 from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.lease.renewal import KEEPERS, MOMENT
+from rapid.protocol.lease_roles.leasing import Leasing
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, Probe
 from rapid.protocol.outputs import LeaseRenewed, Notify, Output, Rejected, Reply, Send
 from tests.protocol.builders import new_context

@@ -19,14 +19,14 @@ from typing import NamedTuple, Protocol
 from rapid.consensus.quorum import classic_quorum
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, is_durable
+from rapid.protocol.clearance.embargo import tolerated_delay
+from rapid.protocol.clearance.lag import Lag
+from rapid.protocol.clearance.listing import Listing, listing_validity, wait_for_lag
+from rapid.protocol.clearance.node_context import NodeContext
+from rapid.protocol.clearance.siblings import NUMBER_BITS, Siblings, SiblingSearch
 from rapid.protocol.events import VotersDropped
 from rapid.protocol.messages import ProbeAck
 from rapid.protocol.reasons import Cause, Reason
-from rapid.protocol.recovery.embargo import tolerated_delay
-from rapid.protocol.recovery.lag import Lag
-from rapid.protocol.recovery.listing import Listing, listing_validity, wait_for_lag
-from rapid.protocol.recovery.node_context import NodeContext
-from rapid.protocol.recovery.siblings import NUMBER_BITS, Siblings, SiblingSearch
 
 ASKED_FOR_CLEARANCE = 20
 """The most peers that a process asks whether they are cleared. With more, few members take the census."""

@@ -3,7 +3,7 @@
 import pytest
 
 from rapid.overlay.member import ClusterId
-from rapid.protocol.recovery.lineage import PREDECESSORS_LIMIT, RELATIVES_LIMIT, Lineage
+from rapid.protocol.lineage import PREDECESSORS_LIMIT, RELATIVES_LIMIT, Lineage
 
 
 def ids(letters):
