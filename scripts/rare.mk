@@ -32,7 +32,7 @@ WINE = $(BIN)/python -m tests.real.platforms.wine $(SERVERS)/windows
 OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: verify availability availability-tables coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
-.PHONY: browser windows macos wine
+.PHONY: windows macos wine
 .PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-status
 .PHONY: bench-smoke features paper service-discovery datastore exclusive bench-locks torchrun
@@ -92,10 +92,6 @@ availability-tables: $(VENV)/.installed-dev
 failover: $(VENV)/.installed-failover
 	@.ci/need redis-server:redis-server
 	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/tools/agent/command tests/features/scheduling/test_schedule.py
-
-## check that Chromium and nginx are installed, which the tests of the admin page need
-browser:
-	@.ci/need nginx:nginx-light chromium:chromium
 
 # CHANNELS_REDIS=... is a clone of its repository, in place of a download
 ## chats behind nginx with real clients, killed workers, and the tests of channels_redis

@@ -287,7 +287,7 @@ async def test_close_gives_its_grace_to_a_call_that_was_just_made(client):
 @pytest.mark.parametrize("backend_is_late", [False, True])
 async def test_a_request_can_be_reused_after_one_turn_of_the_loop(client, backend_is_late):
     if client.way == "intercepted" and not backend_is_late:
-        pytest.skip("gRPC itself serializes a request only after the interceptors")
+        pytest.skip("not applicable: gRPC itself serializes a request only after the interceptors")
     port, request, calls = free_port(), client.generated.Text(), []
     async with client.connect(port), AsyncExitStack() as stack:
         if not backend_is_late:

@@ -1,8 +1,42 @@
-"""Skips the tests that this system cannot run, and gives the reason."""
+"""Skips the tests that this system cannot run. In CI on Linux, only ``MAY_SKIP`` may be skipped."""
+
+import os
 
 import pytest
 
 from rapid._base.system import name_system
+
+MAY_SKIP = (
+    # `make windows` and `make macos` run these
+    "needs Windows",
+    "needs Wine",
+    "needs another system",
+    # `make torchrun-handler` runs this file, with the 6 GB of PyTorch
+    "could not import 'torch.",
+    # a combination of parameters that has no meaning
+    "not applicable",
+    "only Sentry",
+)
+"""How the reasons begin."""
+
+
+def _refuse_skip(report):
+    if report.skipped and os.environ.get("CI") and name_system() == "Linux":
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if not reason.startswith(MAY_SKIP):
+            report.outcome, report.longrepr = "failed", f"CI must not skip this test: {reason}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return _refuse_skip((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    report = yield
+    return report if hasattr(report, "wasxfail") else _refuse_skip(report)
 
 
 def _skip_if_wheel_is_missing(error):

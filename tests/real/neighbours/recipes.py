@@ -26,7 +26,7 @@ def start(tmp_path):
 
     def start(name, *arguments, **more):
         if name not in os.environ["NEIGHBOURS"].split():
-            pytest.skip(f"{name} was not chosen")
+            pytest.skip(f"not applicable: {name} was not chosen")
         return programs.start("python", *arguments, env=make_variables(name, tmp_path) | more)
 
     with closing(Programs(tmp_path)) as programs:

@@ -83,7 +83,7 @@ def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path
 def test_the_nightly_checks_run_only_the_named_steps(tmp_path):
     done = run_ci(tmp_path, "nightly", "slow", "bench")
     ran = re.findall(r"output of (.+)", done.stdout)
-    assert (done.returncode, sorted(ran)) == (0, ["bench-smoke", "install", "test-rest"])
+    assert (done.returncode, sorted(ran)) == (0, ["bench-smoke", "install", "test-programs", "test-rest"])
 
 
 @pytest.mark.parametrize("script", ["run", "nightly"])
