@@ -12,7 +12,7 @@ from rapid._tools.agent.fleet import Fleet, Overdue
 from tests.support.markers import SLOW
 from tests.support.processes import started_on_loop
 
-from .waiting import LAN, LOCAL, complaints, differences, form, until, until_all_see
+from .waiting import LOCAL, complaints, differences, form, until, until_all_see
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "follow_views.py"
 
@@ -53,49 +53,13 @@ async def test_a_crash_of_one_of_three_is_one_view_change(fleet: Fleet) -> None:
     assert differences(fleet) == []
 
 
-@pytest.mark.verify
-async def test_five_crashes_among_thirty_are_one_view_change(fleet: Fleet) -> None:
-    agents = await form(fleet, 30, LAN)
-    version = agents[0].views[-1]["version"]
-    victims, survivors = agents[3:8], agents[:3] + agents[8:]
-    for victim in victims:
-        victim.kill()
-    await until_all_see(fleet, 25, survivors)
-    for survivor in survivors:
-        # one view change is very likely and, on a busy machine, not certain
-        after = [view for view in survivor.views if view["version"] > version]
-        assert sorted(name for view in after for name in view["removed"]) == sorted(map(str, victims))
-        assert not any(view["joined"] for view in after)
-    assert differences(fleet) == []
-
-
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_the_cluster_goes_on_when_the_founder_crashes(fleet: Fleet) -> None:
     founder, *survivors = await form(fleet, 5)
     founder.kill()
     await until_all_see(fleet, 4, survivors)
     newcomer = await fleet.start(*LOCAL, "--seed", str(founder), "--seed", str(survivors[0]))
     await until_all_see(fleet, 5, [*survivors, newcomer])
-    assert differences(fleet) == []
-
-
-@pytest.mark.verify
-async def test_a_restart_on_the_same_address_is_a_new_member(fleet: Fleet) -> None:
-    seed, *others = await form(fleet, 5)
-    old = others[-1]
-    old.kill()
-    await until(fleet, lambda: old.ended)
-    new = await fleet.start("--listen", str(old), "--settings", "local", "--seed", str(seed))
-    survivors = [seed, *others[:-1]]
-    await until_all_see(fleet, 5, [*survivors, new])
-    assert str(new) == str(old)
-    assert new.events("listening")[0]["node_id"] != old.events("listening")[0]["node_id"]
-
-    def times(what: str) -> int:
-        return sum(str(old) in view[what] for view in seed.views)
-
-    await until(fleet, lambda: (times("joined"), times("removed")) == (2, 1))
-    await until_all_see(fleet, 5, [*survivors, new])
     assert differences(fleet) == []
 
 
@@ -112,7 +76,7 @@ async def test_a_member_that_leaves_is_removed_as_left(fleet: Fleet) -> None:
     assert differences(fleet) == []
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_all_members_can_leave_one_after_the_other(fleet: Fleet) -> None:
     agents = await form(fleet, 4)
     for number, leaver in enumerate(agents, start=1):

@@ -112,7 +112,7 @@ async def test_two_clusters_with_merge_become_one(fleet: Fleet, tmp_path: Path) 
     assert [view["removed"] for agent in pair for view in agent.views if view["removed"]] == []
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_of_two_clusters_of_equal_size_one_joins_the_other(fleet: Fleet) -> None:
     endpoints = free_endpoints(2)
     options = ("--settings", "local", "--merge", "--bootstrap-expect=1")

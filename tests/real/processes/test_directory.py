@@ -75,7 +75,7 @@ async def test_one_of_two_goes_on_alone(workers):
     await workers.until_working(1)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_a_suspended_process_does_not_count_as_ended(workers):
     workers.start(), workers.start()
     owner = await workers.until_working(2)
@@ -86,7 +86,7 @@ async def test_a_suspended_process_does_not_count_as_ended(workers):
     await workers.until_working(2)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_an_evicted_survivor_and_new_workers_form_a_cluster(workers):
     oldest = workers.start()
     await workers.until_working(1)
@@ -101,8 +101,8 @@ async def test_an_evicted_survivor_and_new_workers_form_a_cluster(workers):
     await workers.until_working(2)
 
 
-@pytest.mark.verify
-@pytest.mark.parametrize("count", [1, 2, 3, 4])
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [1, 3, *(pytest.param(n, marks=pytest.mark.verify) for n in (2, 4))])
 async def test_any_number_of_workers_can_be_killed_and_replaced(workers, count):
     living = [workers.start() for _ in range(count)]
     for killed in range(1, count + 1):

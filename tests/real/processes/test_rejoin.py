@@ -39,6 +39,7 @@ async def test_a_restarted_agent_rejoins_while_its_old_entry_is_still_in_the_vie
     await until(fleet, lambda: new.view and str(old) in new.views[0]["joined"])
     print(f"back {new.views[0]['t'] - started:.2f} s after the start of its process")
     await until_all_see(fleet, 5, [*others, new])
+    assert new.events("listening")[0]["node_id"] != old.events("listening")[0]["node_id"]
     assert newest(new)["version"] <= version + 2
     assert newest(new)["cluster_id"] == newest(others[0])["cluster_id"]
     # the size is the same before and after: wait for the change itself
@@ -59,7 +60,7 @@ async def formed(fleet: Fleet, endpoints: Sequence[str], seeds: Sequence[str]) -
     return agents
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [6, pytest.param(30, marks=pytest.mark.verify)])
 async def test_the_cluster_survives_a_rolling_restart(fleet: Fleet, count: int) -> None:
     """The next is killed once the one before is back: the cluster lives on."""
@@ -78,7 +79,7 @@ async def test_the_cluster_survives_a_rolling_restart(fleet: Fleet, count: int) 
     assert clusters_of(fleet.agents) == {cluster}
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [12, pytest.param(30, marks=pytest.mark.verify)])
 async def test_agents_that_are_all_restarted_at_once_form_one_new_cluster(fleet: Fleet, count: int) -> None:
     """Nobody waits for anyone: the old cluster dies with its last member, and one new one comes after it."""
@@ -106,7 +107,7 @@ async def stop_until_evicted(fleet: Fleet, agents: Sequence[AgentProcess], victi
     victim.send(signal.SIGCONT)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_an_agent_that_was_stopped_for_too_long_rejoins_by_itself(fleet: Fleet) -> None:
     agents = await form(fleet, 4)
     *others, victim = agents
@@ -137,7 +138,7 @@ async def test_an_evicted_agent_that_may_not_rejoin_ends(fleet: Fleet) -> None:
     assert [agent.size for agent in others] == [3, 3, 3]
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_half_of_ten_agents_can_leave_at_once(fleet: Fleet) -> None:
     agents = await form(fleet, 10, LAN)
     leavers, stayers = agents[::2], agents[1::2]

@@ -31,7 +31,7 @@ async def test_either_of_two_workers_survives_the_other(fleet: Fleet, number: si
     assert differences(fleet) == []
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_all_workers_can_be_killed_at_once(fleet: Fleet) -> None:
     voters, workers = await ensemble(fleet, 3, 8)
     for worker in workers:
@@ -40,7 +40,7 @@ async def test_all_workers_can_be_killed_at_once(fleet: Fleet) -> None:
     assert not any(voter.events("quorum lost") for voter in voters)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_workers_learn_that_the_voters_have_lost_their_quorum(fleet: Fleet) -> None:
     voters, workers = await ensemble(fleet, 3, 3)
     for voter in voters[1:]:
@@ -49,7 +49,7 @@ async def test_workers_learn_that_the_voters_have_lost_their_quorum(fleet: Fleet
     assert all(worker.size == 6 for worker in workers)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_workers_go_on_with_a_voter_that_replaces_a_killed_one(fleet: Fleet) -> None:
     voters, workers = await ensemble(fleet, 3, 2)
     voters[0].kill()

@@ -7,9 +7,9 @@ import pytest
 from rapid._tools.bench.hosts import inventory
 from rapid._tools.bench.hosts.inventory import read_inventory
 from rapid.errors import RapidError
+from tests.support.markers import SLOW
 
 pytest.importorskip("ansible_runner")
-SLOW = pytest.mark.verify  # each case starts Ansible
 HOSTS = {"all": {"hosts": {"n1": None, "n2": None}}}
 
 
@@ -27,13 +27,11 @@ def read(folder, name, content):
     [
         ("hosts", "[web]\nn1\nn2\n"),
         ("folder/hosts.json", json.dumps(HOSTS, indent="\t")),
-        pytest.param("hosts.yml", "all:\n  hosts: n[1:2]\n", marks=SLOW),
-        pytest.param("hosts.txt", "\ufeffall:\r\n  hosts:\r\n    n1:\r\n    n2:\r\n", marks=SLOW),
-        pytest.param("hosts.yml", "all:\n hosts:\n  n1: &a {x: 1}\n  n2: {<<: *a, x: 2}\n", marks=SLOW),
-        pytest.param("hosts.toml", "[web.hosts.n1]\n[web.hosts.n2]\n", marks=SLOW),
-        pytest.param(
-            "hosts.sh", """#!/bin/sh\necho '{"web": ["n1", "n2"], "_meta": {"hostvars": {}}}'""", marks=SLOW
-        ),
+        ("hosts.yml", "all:\n  hosts: n[1:2]\n"),
+        ("hosts.txt", "\ufeffall:\r\n  hosts:\r\n    n1:\r\n    n2:\r\n"),
+        ("hosts.yml", "all:\n hosts:\n  n1: &a {x: 1}\n  n2: {<<: *a, x: 2}\n"),
+        ("hosts.toml", "[web.hosts.n1]\n[web.hosts.n2]\n"),
+        ("hosts.sh", """#!/bin/sh\necho '{"web": ["n1", "n2"], "_meta": {"hostvars": {}}}'"""),
     ],
     ids=lambda value: value[:12],
 )
@@ -44,12 +42,7 @@ def test_forms_that_ansible_reads(name, content, tmp_path):
 @pytest.mark.parametrize(
     ("name", "content", "cause"),
     [
-        pytest.param(
-            "hosts.yml",
-            "all:\n  hosts:\n    one:\n    one:\n",
-            "duplicate mapping key 'one'",
-            marks=pytest.mark.slow,
-        ),
+        pytest.param("hosts.yml", "all:\n hosts:\n  a:\n  a:\n", "duplicate mapping key 'a'", marks=SLOW),
         ("hosts.yml", "all:\n  hosts:\n    one:\n  host:\n    two:\n", r"unexpected key \(host\)"),
         pytest.param("hosts.yml", "", "empty", marks=SLOW),
         pytest.param("hosts.yml", "all:\n  hosts:\n\tone:\n", "(?s)Tabs.*hosts.yml:3", marks=SLOW),
@@ -94,7 +87,7 @@ def test_a_missing_file_is_named(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("prefix", ["ansible", pytest.param("ansible_ssh", marks=SLOW)])
+@pytest.mark.parametrize("prefix", ["ansible", "ansible_ssh"])
 def test_templates_are_expanded_before_they_reach_ssh(prefix, tmp_path):
     (key := tmp_path / "key").touch()
     values = {"host": "n1.example", "user": "ada", "port": "2222", "private_key_file": str(key)}
