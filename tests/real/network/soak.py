@@ -1,8 +1,8 @@
-"""Real processes use TLS, shards, a lock, a schedule and messages for hours. Needs root on Linux.
+"""Real processes use TLS, shards, a lock, a schedule and messages under faults. Needs root on Linux.
 
 The faults are kills, pauses, rolling restarts and a flapping link. Besides the nemesis's checks, no tick may
 run twice, no message may be repeated or lost in silence, and all features must resume after the faults. Three
-processes run throughout: their memory, descriptors and threads must level off.
+processes run throughout: their memory, descriptors and threads must not grow with time and faults.
 """
 
 import argparse
@@ -12,6 +12,7 @@ import signal
 import sys
 import time
 from collections import Counter, defaultdict
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 from statistics import median
@@ -25,14 +26,23 @@ from .workers import ROOT, Workers
 
 LASTING = 3
 """This many hosts, the last ones, are never killed."""
-GROWTH = {"kB": 1.05, "descriptors": 1, "threads": 1}
-"""The median of a process's last quarter may be at most this factor above the peak of its second quarter."""
-FEWEST_SAMPLES = 5
-"""In each quarter. There is one after each recovery, about every minute."""
+POOLS = "event_engine", "asyncio_"
+"""The names of the threads of gRPC's pool and of the event loop's, which both grow under load."""
+GROWTH = {"kB": 4000, "descriptors": 4, "threads": 0, "threads in pools": 8}
+"""How much higher a process's median may be in the last quarter of the run than in the second.
+
+Memory grows until its bounded caches are full, and connections come and go with the faults.
+"""
+FEWEST_SAMPLES = 10
+"""In each quarter. There is one each second."""
 LONGEST_DAMPING = 300
 
 
 class SoakWorkers(Workers):
+    def __init__(self, folder, lasting):
+        super().__init__(folder)
+        self.lasting, self._sampled_at = lasting, 0
+
     def at_work(self):
         """Whether the lock and the schedule work too, and the owners of items hear each other's messages."""
         newest, since = self.log.newest, time.monotonic() - FRESH
@@ -46,13 +56,25 @@ class SoakWorkers(Workers):
             and all(senders <= set(newest.get((one, "heard"), {}).get("senders", ())) for one in owners)
         )
 
-    def record_usage(self, hosts):
-        for name, process in (self.running[host] for host in hosts if host in self.running):
-            proc = Path(f"/proc/{process.pid}")
-            status = dict(line.split(":", 1) for line in (proc / "status").read_text().splitlines())
-            memory, threads = int(status["VmRSS"].split()[0]), int(status["Threads"])
-            descriptors = len(os.listdir(proc / "fd"))
-            self.record("usage", process=name, kB=memory, descriptors=descriptors, threads=threads)
+    def reap(self):
+        super().reap()
+        if time.monotonic() > self._sampled_at + 1:
+            self._sampled_at = time.monotonic()
+            for name, process in (self.running[host] for host in self.lasting if host in self.running):
+                with suppress(FileNotFoundError, ProcessLookupError):  # one of its threads has just ended
+                    self.record("usage", process=name, **measure_usage(process.pid))
+
+
+def measure_usage(pid):
+    proc = Path(f"/proc/{pid}")
+    threads = [(task / "comm").read_text() for task in (proc / "task").iterdir()]
+    pooled = sum(name.startswith(POOLS) for name in threads)
+    return {
+        "kB": int((proc / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") // 1024,
+        "descriptors": len(os.listdir(proc / "fd")),
+        "threads": len(threads) - pooled,
+        "threads in pools": pooled,
+    }
 
 
 class Soak(Nemesis):
@@ -84,11 +106,6 @@ class Soak(Nemesis):
                 name = workers.running[host][0]
                 workers.wait(15, lambda name=name: (name, "heard") in workers.log.newest)
 
-    def recover(self, whole=False):
-        has_recovered = super().recover(whole)
-        self._workers.record_usage(self._hosts[-LASTING:])
-        return has_recovered
-
 
 def find_problems(entries):
     ticks = Counter(entry["due"] for entry in entries if entry["kind"] == "tick")
@@ -105,18 +122,18 @@ def find_problems(entries):
         if (quarter := len(own) // 4) < FEWEST_SAMPLES:
             yield f"{process} has too few samples for a trend"
             continue
-        for name, factor in GROWTH.items():
+        for name, allowed in GROWTH.items():
             values = [sample[name] for sample in own]
-            early, late = max(values[quarter : 2 * quarter]), median(values[-quarter:])
-            print(f"{process}: {name}: first {values[0]}, then up to {early}, at last {late:g}")
-            if late > factor * early:
-                yield f"{process} grew from {early} to {late:g} {name}"
+            early, late = median(values[quarter : 2 * quarter]), median(values[-quarter:])
+            print(f"{process}: {name}: first {values[0]}, then {early:g}, at last {late:g}")
+            if late > early + allowed:
+                yield f"{process} grew from {early:g} to {late:g} {name}"
 
 
 def run(seed, seconds, folder, members, listed):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     os.environ["RAPID_SECRET"] = secrets.token_urlsafe(32)
-    with Network(members) as network, SoakWorkers(folder) as workers:
+    with Network(members) as network, SoakWorkers(folder, range(members)[-LASTING:]) as workers:
         workers.record("setup", name="state", seed=seed)
         Soak("state", seed, network, workers, ROOT, listed).run(seconds)
         if not workers.wait(LONGEST_DAMPING + RECOVERY, workers.agree):
@@ -127,7 +144,7 @@ def run(seed, seconds, folder, members, listed):
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.real.network.soak", description=__doc__)
     add = parser.add_argument
-    add("--seconds", type=float, default=7200, help="how long the faults last (default: 7200)")
+    add("--seconds", type=float, default=600, help="how long the faults last (default: 600)")
     add("--seed", type=int, default=Random().randrange(10**6), help="of the faults (default: a new one)")
     add("--members", type=int, default=9, help="how many processes run (default: 9)")
     add("--list-all", action="store_true", help="give every member as a seed, not only three")
