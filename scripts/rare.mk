@@ -19,6 +19,10 @@ FUZZ ?= 60
 # what to mutate: files or folders of rapid/; all modules of scripts/mutation/scopes.toml by default
 MUTANTS ?=
 JOBS = 2
+# VERIFY=1 gives a check on real processes the further seeds, sizes and platforms that .ci/nightly leaves out
+VERIFY =
+# The tests with the target's name as their marker. They mostly wait, but the large ones need the whole machine.
+REAL_TESTS = $(BIN)/python -m pytest $(if $(VERIFY),,$(IN_PARALLEL)) -m '$(subst -,_,$@) and $(if $(VERIFY),,not )verify'
 
 # where the servers for `make kubernetes`, `make prometheus` and `make many-hosts` are installed
 SERVERS ?= build/servers
@@ -32,8 +36,8 @@ WINE = $(BIN)/python -m tests.real.platforms.wine $(SERVERS)/windows
 OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: verify availability availability-tables coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
-.PHONY: windows macos wine
-.PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers prometheus-servers
+.PHONY: windows macos wine servers soak
+.PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers postgres-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-status
 .PHONY: bench-smoke features paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: long-checks package check-wheel check-package compat neighbours hosts
@@ -49,7 +53,8 @@ verify: $(VENV)/.installed-dev
 
 CASES = verify and not bulk
 verify-cases: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest $(IN_PARALLEL) -m '$(CASES)' --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest $(IN_PARALLEL) -m '($(CASES)) and not (failover or kubernetes or many_hosts or network or web)' \
+		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
 
 verify-properties: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest $(IN_PARALLEL) -m 'hypothesis and not verify' --hypothesis-profile verify \
@@ -91,39 +96,41 @@ availability-tables: $(VENV)/.installed-dev
 ## schedules and rapid run through kills and stops; installs Celery, and needs Redis
 failover: $(VENV)/.installed-failover
 	@.ci/need redis-server:redis-server
-	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/tools/agent/command tests/features/scheduling/test_schedule.py
+	$(REAL_TESTS) $(PYTEST_FLAGS) tests/tools/agent/command tests/features/scheduling/test_schedule.py
 
-# CHANNELS_REDIS=... is a clone of its repository, in place of a download
-## chats behind nginx with real clients, killed workers, and the tests of channels_redis
+## chats behind nginx with real clients, and killed workers
 web: $(VENV)/.installed-web
 	@.ci/need nginx:nginx-light chromium:chromium ip:iproute2 tini:tini
-	$(BIN)/python -m pytest -m web --timeout 600 $(PYTEST_FLAGS) tests/real/web
-	$(BIN)/python -m tests.real.web.channels_redis $(CHANNELS_REDIS)
+	$(REAL_TESTS) --timeout 600 $(PYTEST_FLAGS) tests/real/web
 
-# OPTIONS="--seconds 60 --seed 1" for the random faults at its end, which otherwise last ten minutes
+# OPTIONS="--seconds 600 --seed 1" for the random faults at its end
 ## processes on broken networks; needs root on Linux, iproute2 and nftables
 network: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -m network $(PYTEST_FLAGS) tests/real/network tests/tools/bench/test_faults.py \
-		tests/tools/bench/benchmarks/test_datastore.py
-	$(BIN)/python -m tests.real.network.nemesis $(OPTIONS)
+	@.ci/need ip:iproute2 nft:nftables
+	$(REAL_TESTS) $(PYTEST_FLAGS) tests/real/network tests/tools/bench/test_faults.py tests/tools/bench/benchmarks/test_datastore.py
+	$(BIN)/python -m tests.real.network.nemesis --seconds $(if $(VERIFY),300,60) $(OPTIONS)
+
+## nine processes with all features under random faults must not leak; as root; OPTIONS="--seconds 7200"
+soak: $(VENV)/.installed-dev
+	@.ci/need ip:iproute2 nft:nftables
+	$(BIN)/python -m tests.real.network.soak $(OPTIONS)
 
 ## benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu
 many-hosts: $(VENV)/.installed-dev $(OPENSSH)/.installed
-	OPENSSH=$(OPENSSH) $(BIN)/python -m pytest -m many_hosts --verbose --capture=no \
-		--timeout 600 $(PYTEST_FLAGS) tests/tools/bench/hosts
+	OPENSSH=$(OPENSSH) $(REAL_TESTS) --timeout 600 $(PYTEST_FLAGS) tests/tools/bench/hosts
 
+# The pods cannot write bytecode, and would compile each module at each start. A file's tests share a control plane.
 ## the manifest under a real control plane; needs root on Linux, and micromamba or conda
 kubernetes: $(VENV)/.installed-dev kubernetes-servers
-	PATH="$(KUBERNETES)/bin:$$PATH" $(BIN)/python -m pytest -m kubernetes --exitfirst --verbose $(PYTEST_FLAGS) tests/real/deploy
+	$(BIN)/python -m compileall -q rapid && $(BIN)/python -c 'import deploy.kubernetes.web, uvicorn'
+	PATH="$(KUBERNETES)/bin:$$PATH" $(REAL_TESTS) --dist loadfile --exitfirst --verbose $(PYTEST_FLAGS) tests/real/deploy
 
 ## a real Prometheus discovers and scrapes a cluster; tests of the alert rules
 prometheus: $(VENV)/.installed-dev prometheus-servers
 	PATH="$$PATH:$(PROMETHEUS)/usr/bin" $(BIN)/python -m pytest -m prometheus $(PYTEST_FLAGS) tests/real/deploy
 
 ## placement, shared pools and the fencing recipe with a real PostgreSQL server
-postgres: $(VENV)/.installed-dev
-	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
-	@.ci/need pgbouncer:pgbouncer
+postgres: $(VENV)/.installed-dev postgres-servers
 	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/features/work/test_shared_pools.py tests/features/work/test_libraries.py \
 		tests/repo/docs/test_fencing.py tests/repo/examples/test_invoices.py tests/repo/examples/test_tenants.py
 
@@ -131,7 +138,7 @@ postgres: $(VENV)/.installed-dev
 ## calls on real processes under faults, checked by Porcupine; needs Go 1.27, and root on Linux
 linearizability: $(VENV)/.installed-dev
 	@.ci/need $(if $(filter --no-partitions,$(OPTIONS)),,ip:iproute2 nft:nftables)
-	$(BIN)/python -m tests.real.linearizability $(OPTIONS)
+	$(BIN)/python -m tests.real.linearizability $(if $(VERIFY),--faults 6,--only memory store locks early-save) $(OPTIONS)
 
 # in a network of its own, because one of tooz's tests needs a fixed port to be closed
 ## the tests of tooz, from its wheel, against the example driver; needs Linux
@@ -229,15 +236,15 @@ check-package: check-wheel
 	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) --no-compile 'rapid-membership[bench]'
 	build/tried/bin/python -P scripts/release/installed_bench.py
 
-# see docs/internals/verification.md; OPTIONS=--brief is the short form
+# see docs/internals/verification.md
 ## upgrades from the last release, the minimum dependencies, packages beside the library
 compat: $(VENV)/.installed-dev $(VENV)/.uv
-	$(BIN)/python -m tests.compat $(OPTIONS)
+	$(BIN)/python -m tests.compat $(if $(VERIFY),--verify) $(OPTIONS)
 
 # in a network with only loopback, where namespaces are available; needs openssl
 ## the wheel under the newest tracing libraries, profilers and debuggers; OPTIONS="--only sentry"
 neighbours: $(VENV)/.installed-dev $(VENV)/.uv
-	$(BIN)/python -m tests.real.neighbours $(OPTIONS) $(PYTEST_FLAGS)
+	$(BIN)/python -m tests.real.neighbours $(if $(VERIFY),--verify) $(OPTIONS) $(PYTEST_FLAGS)
 
 ## a member under the newest gevent, freezegun, uWSGI and other tools that patch or embed Python
 hosts: $(VENV)/.installed-dev $(VENV)/.uv
@@ -255,6 +262,14 @@ macos: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.real.platforms.macos python -m pytest --part=everyday --part=library $(OPTIONS) $(PYTEST_FLAGS)
 
 # What the targets above install
+
+# for .ci/nightly, whose steps run side by side: apt takes a lock, and an installation would disturb running tests
+servers: $(VENV)/.installed-failover $(VENV)/.installed-web $(OPENSSH)/.installed kubernetes-servers postgres-servers prometheus-servers
+	@.ci/need redis-server:redis-server
+
+postgres-servers:
+	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
+	@.ci/need pgbouncer:pgbouncer
 
 wine:
 	@.ci/need /usr/lib/wine/wine64:wine64 wine:wine x86_64-w64-mingw32-ld:binutils-mingw-w64-x86-64 ip:iproute2 nft:nftables

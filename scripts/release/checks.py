@@ -26,7 +26,7 @@ def _paper(parts, minutes, options="", runs=3):
 
 
 def _compat(parts, minutes):
-    return Check(f'make compat OPTIONS="--only {parts}"', minutes)
+    return Check(f'make compat VERIFY=1 OPTIONS="--only {parts}"', minutes)
 
 
 CHECKS = {
@@ -49,16 +49,16 @@ CHECKS = {
     "slow-runtime": _cases(_RUNTIME_TESTS, 15),
     "bulk": _cases(f"{_CORE_TESTS} repo", 55, ' CASES="verify and bulk"'),
     "properties": Check("make verify-properties", 8),
-    "rolling": _compat("rolling", 12),
-    "compat": _compat("beside minimums", 4),
-    "network": Check("make network", 40),
-    "web": Check("make web", 6),
-    "failover": Check("make failover", 7),
+    "rolling": _compat("rolling", 7),
+    "compat": _compat("beside", 2),
+    "network": Check("make network VERIFY=1", 17),
+    "web": Check("make web VERIFY=1", 3),
+    "failover": Check("make failover VERIFY=1", 4),
     "tooz": Check("make tooz", 2),
     "fuzz": Check("make fuzz", 4),
-    "kubernetes": Check("make kubernetes", 25),
-    "many-hosts": Check("make many-hosts", 11),
-    "neighbours": Check("make neighbours", 12),
+    "kubernetes": Check("make kubernetes VERIFY=1", 8),
+    "many-hosts": Check("make many-hosts VERIFY=1", 5),
+    "neighbours": Check("make neighbours VERIFY=1", 9),
     "torchrun": Check("make torchrun-handler", 2),
 }
 FIGURES = {

@@ -11,7 +11,7 @@ PARTS = ("beside", "rolling", "minimums")
 def main() -> None:
     """Raise SystemExit when any of it fails."""
     parser = argparse.ArgumentParser(prog="python -m tests.compat", description=__doc__)
-    parser.add_argument("--brief", action="store_true", help="a shorter rolling upgrade")
+    parser.add_argument("--verify", action="store_true", help="only a large cluster, and all packages")
     parser.add_argument(
         "--old-python", type=Path, help="runs the last release, and has its dependencies (default: this one)"
     )
@@ -19,10 +19,10 @@ def main() -> None:
     options = parser.parse_args()
     if "beside" in options.only:
         print("packages beside the library:", flush=True)
-        beside.run()
+        beside.run(beside.PACKAGES if options.verify else beside.PACKAGES[:1])
     if "rolling" in options.only:
-        rolling.run(brief=options.brief, old_python=options.old_python)
-    if "minimums" in options.only:
+        rolling.run(large=options.verify, old_python=options.old_python)
+    if "minimums" in options.only and not options.verify:
         minimums.run()
 
 

@@ -64,9 +64,9 @@ def conflict(package: str, *extras: str) -> bool:
     return False
 
 
-def run() -> None:
+def run(packages: tuple[str, ...]) -> None:
     """Raise SystemExit when any package is held back by the library."""
-    found = [package for package in PACKAGES if conflict(package)]
+    found = [package for package in packages if conflict(package)]
     found += ["ortools with the extra"] * conflict("ortools", "declarative")
     if found:
         raise SystemExit(f"not beside the library: {', '.join(found)}")

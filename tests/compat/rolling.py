@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from itertools import product
+from itertools import batched, product
 from pathlib import Path
 
 from rapid import Settings
@@ -22,16 +22,16 @@ WITHIN = 90.0
 """Seconds to wait for each step."""
 
 
-def run(*, brief, old_python=None):
+def run(*, large, old_python=None):
     """Raise SystemExit unless the cluster and its work survive each upgrade, and the roll-back."""
     old = unpack(COMMITS[LAST])
-    kinds = (ProtectedUpgrade,) if brief else (ExclusiveUpgrade, ProtectedUpgrade, RoundTrip)
+    kinds = (LargeRoundTrip,) if large else (ProtectedUpgrade, RoundTrip)
     for kind, durable in product(kinds, (False, True)):
         state = "with" if durable else "without"
         folder = BUILD / f"rolling-{kind.__name__}-{state}-state"
         shutil.rmtree(folder, ignore_errors=True)
         with Workers(folder) as workers:
-            outcome = kind(workers, old, ROOT, durable, old_python).run(brief=brief)
+            outcome = kind(workers, old, ROOT, durable, old_python).run()
         print(f"upgraded from {LAST} {state} state files: {outcome}", flush=True)
 
 
@@ -129,23 +129,33 @@ class Upgrade:
         raise SystemExit(f"the rolling upgrade failed; see the logs in {self._workers.folder}\n{problem}")
 
 
-class ExclusiveUpgrade(Upgrade):
-    """Shards and a singleton never have two workers, also when members of both versions crash."""
+class RoundTrip(Upgrade):
+    """No item has two workers through an upgrade and a roll-back, in which members of both versions crash."""
 
     program = worker.__file__
+    members, at_once = 4, 1
 
-    def run(self, *, brief):
-        members = 5
-        self._begin(members)
-        for host in range(members):
-            self._replace(host)
-            if host == members // 2:
-                for victim, version in ((0, "new"), (members - 1, "old")):
-                    self._workers.kill(victim)
-                    self._wait(f"the takeover from member {victim}", self._works_from_now())
-                    self._start(victim, version)
-                    self._settle(f"the return of member {victim}")
-        return self._judge()
+    def run(self):
+        members = self.members
+        self._begin(members - 1)
+        self._start(members - 1, "new")  # with a state file, its node id will outlast its release
+        for version, other in ("new", "old"), ("old", "new"):
+            for number, hosts in enumerate(batched(range(members)[::-1], self.at_once, strict=False)):
+                for host in hosts:
+                    self._end(host)
+                for host in hosts:
+                    self._start(host, version)
+                self._settle(f"the replacement of the members {hosts} by {version} ones")
+                if number == 1:
+                    self._crash(members - 1, version)
+                    self._crash(0, other)
+        return f"{self._judge()}; {members} members, and back"
+
+    def _crash(self, host, version):
+        self._workers.kill(host)
+        self._wait(f"the takeover from member {host}", self._works_from_now())
+        self._start(host, version)
+        self._settle(f"the return of member {host}")
 
     def _judge(self):
         entries = self._workers.log.entries()
@@ -168,28 +178,10 @@ class ExclusiveUpgrade(Upgrade):
         return works
 
 
-class RoundTrip(ExclusiveUpgrade):
-    """The same through an upgrade and a roll-back, with enough members for the convergecast tree."""
+class LargeRoundTrip(RoundTrip):
+    """The same with enough members for the convergecast tree."""
 
-    AT_ONCE = 4
-
-    def run(self, *, brief):
-        members = Settings().full_mesh_limit + self.AT_ONCE
-        self._begin(members - 1)
-        self._start(members - 1, "new")  # with a state file, its node id will outlast its release
-        for version in ("new", "old"):
-            for first in range(0, members, self.AT_ONCE):
-                hosts = range(members)[::-1][first : first + self.AT_ONCE]
-                for host in hosts:
-                    self._end(host)
-                for host in hosts:
-                    self._start(host, version)
-                self._settle(f"the replacement of the members {list(hosts)} by {version} ones")
-            self._workers.kill(0)
-            self._wait("the takeover from member 0", self._works_from_now())
-            self._start(0, version)
-            self._settle("the return of member 0")
-        return f"{self._judge()}; {members} members, and back"
+    members, at_once = Settings().full_mesh_limit + 4, 4
 
 
 class StatefulUpgrade(Upgrade):
@@ -199,8 +191,8 @@ class StatefulUpgrade(Upgrade):
     oracles = (counting_oracle,)
     outcome = "{answered} calls without a failure or lost state, {tick} ticks once each"
 
-    def run(self, *, brief):
-        members = 3 if brief else 5
+    def run(self):
+        members = 4
         self._begin(members)
         # the first member goes twice, so that a new one hands state to old ones, and again among new ones
         for host in (0, *range(members), 0):
@@ -255,13 +247,12 @@ class ServingUpgrade(StatefulUpgrade):
 class ProtectedUpgrade(ServingUpgrade):
     """The same with a shared secret. Members without state files also have a witness."""
 
-    def run(self, *, brief):
+    def run(self):
         (self._workers.folder / "secret").write_text(secrets.token_hex(32))
-        outcome = f"{super().run(brief=brief)}; with a secret"
+        outcome = f"{super().run()}; with a secret"
         if self._durable:
             return outcome
-        if not brief:
-            self._lose_majority()
+        self._lose_majority()
         return f"{outcome} and a witness"
 
     def _more_options(self):
@@ -281,7 +272,7 @@ class ProtectedUpgrade(ServingUpgrade):
         return done.returncode in (0, 1) and bool(done.stdout)
 
     def _lose_majority(self):
-        """Leave one member of each version alive. The witness must let the two go on together."""
+        """Leave one member of each version alive, without a majority. The witness must let them go on."""
         self._end(1)
         self._start(1, "old")
         self._settle("the return of an old member")

@@ -78,3 +78,12 @@ def test_one_faulty_observer_keeps_nobody_out(objectors, returns):
     for at, other in enumerate(others):
         check.on_examined(other, at >= objectors)
     assert check.wake(check.due) is returns
+
+
+@virtual
+async def test_a_member_whose_check_never_ends_has_no_other_removed(network):
+    members = await network.start(5)
+    await network.add(health_check=lambda _: asyncio.Event().wait())
+    joined = await members[0].wait_for(6)
+    await asyncio.sleep(40)
+    assert {member.view.version for member in members} == {joined.version}

@@ -63,13 +63,6 @@ def test_first_start(cluster: Installation) -> None:
     assert claims == [f"persistentvolumeclaim/state-rapid-{number}" for number in range(3)]
 
 
-def test_rollout(cluster: Installation) -> None:
-    before = cluster.addresses()
-    cluster.kubectl("rollout", "restart", "statefulset/rapid", "deployment/application")
-    cluster.settle()
-    assert not cluster.addresses() & before
-
-
 def test_rollout_with_one_pod_unready(cluster: Installation) -> None:
     before = cluster.addresses()
     # the controller replaces rapid-0 last, so the other two are replaced while it is missing

@@ -1,11 +1,6 @@
-"""``discovery.kubernetes`` against the real API server, with pods that do not run; run by `make kubernetes`.
-
-With ``--capture=no`` it prints the cost of a look-up.
-"""
+"""``discovery.kubernetes`` against the real API server, with pods that do not run."""
 
 import asyncio
-import re
-import time
 from contextlib import closing
 
 import pytest
@@ -23,7 +18,6 @@ from .processes import wait_until
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600)]
 
 RESOURCES = {one["kind"]: one for one in yaml.safe_load_all((MANIFESTS / "deployment.yaml").read_bytes())}
-LOOKUPS = 200
 
 
 @pytest.fixture(scope="module")
@@ -59,20 +53,10 @@ def grow(api, size):
     return len(api.items(PODS))
 
 
-def read_cpu(api):
-    metrics = api.kubectl("get", "--raw", "/metrics")
-    return time.process_time(), float(re.search(r"^process_cpu_seconds_total (.*)", metrics, re.MULTILINE)[1])
-
-
 @pytest.mark.parametrize("size", [10, 100])
 def test_all_pods_are_listed_in_one_page_or_many(api, provider, monkeypatch, size):
-    size, before = grow(api, size), read_cpu(api)
-    with asyncio.Runner() as runner:
-        assert {len(runner.run(provider())) for _ in range(LOOKUPS)} == {size}
-    mine, theirs = (1000 * (new - old) / LOOKUPS for old, new in zip(before, read_cpu(api), strict=True))
-    print(
-        f"\na look-up of {size} pods takes {mine:.1f} ms of CPU here, and {theirs:.1f} ms in the API server"
-    )
+    size = grow(api, size)
+    assert len(asyncio.run(provider())) == size
     monkeypatch.setattr(client, "PAGE", 3)
     assert len(asyncio.run(provider())) == size
 

@@ -131,14 +131,6 @@ def test_1_then_5_then_2_replicas_keep_their_cluster(shop):
     assert rate < 1.2 + 20 / (time.time() - oldest.started_at)  # a new cluster also searches for siblings
 
 
-def test_a_rollout(shop):
-    before, addresses, problems = shop.scale(2), shop.addresses(), shop.problems()
-    shop.kubectl("rollout", "restart", "deployment/shop")
-    assert shop.scale(2) == before
-    assert not shop.addresses() & addresses
-    assert shop.problems() == problems
-
-
 @pytest.mark.parametrize("variable", ["SELECTOR", "RAPID_SECRET", "RAPID_CLUSTER_NAME"])
 def test_a_release_that_cannot_join_stalls(shop, variable):
     before, healthy, terms = shop.scale(2), shop.pods(), shop.terms()
@@ -180,12 +172,13 @@ def test_a_selector_that_differs_between_releases_gives_no_second_owner(shop):
     shop.scale(1)
 
 
-def test_two_workers_share_each_pod(shop):
-    before, problems = shop.scale(2), shop.problems()
+def test_a_rollout_to_two_workers_in_each_pod_and_back(shop):
+    before, addresses, problems = shop.scale(2), shop.addresses(), shop.problems()
     shop.release(
         env=[{"name": "WEB_CONCURRENCY", "value": "2"}], ports=[{"name": "rapid-2", "containerPort": 7401}]
     )
     assert shop.scale(2, workers=2) == before
+    assert not shop.addresses() & addresses
     shop.kubectl("rollout", "undo", "deployment/shop")
     assert shop.scale(2) == before
     assert shop.problems() == problems
@@ -232,7 +225,6 @@ def test_a_pod_that_the_node_controller_has_marked_unready_works_again(shop):
     assert shop.scale(2) == before
 
 
-@pytest.mark.timeout(900)
 def await_endpoint_controller(shop):
     """After an outage, that controller updates a slice only once until its cache has caught up."""
 
@@ -244,14 +236,16 @@ def await_endpoint_controller(shop):
         shop.wait(lambda mark=mark: mark in list_marks())
 
 
-def test_a_long_wait_keeps_work_running_through_five_minutes_without_the_api_server(shop):
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seconds", [20, pytest.param(300, marks=pytest.mark.verify)])
+def test_a_long_wait_keeps_work_running_without_the_api_server(shop, seconds):
     before = shop.scale(2)
     shop.release(env=[{"name": "RAPID_WITNESS_WAIT", "value": "12m"}])
     assert shop.scale(2) == before
     terms, problems = shop.terms(), shop.problems()
     with shop.api.stopped():
-        time.sleep(300)
-    time.sleep(30)  # the node controller may now mark the pods as lost, until the kubelet corrects that
+        time.sleep(seconds)
+    time.sleep(seconds / 10)  # the node controller may now mark the pods as lost, until they report again
     assert shop.scale(2) == before
     assert shop.terms() == terms, "no shard has stopped or moved"
     await_endpoint_controller(shop)

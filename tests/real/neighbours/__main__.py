@@ -10,7 +10,7 @@ from pathlib import Path
 from scripts.uv import ROOT, uv
 from tests.real.platforms.isolation import unshare
 
-from .catalogue import CATALOGUE, ENVIRONMENTS, TOOLS
+from .catalogue import CATALOGUE, ENVIRONMENTS, FURTHER, TOOLS
 
 # only loopback, no host name to look up, and no process that outlives the checks
 ISOLATED = [
@@ -47,7 +47,8 @@ def can_isolate():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments go to pytest.")
-    parser.add_argument("--only", nargs="+", choices=CATALOGUE, default=list(TOOLS))
+    parser.add_argument("--only", nargs="+", choices=CATALOGUE, default=sorted(TOOLS.keys() - FURTHER))
+    parser.add_argument("--verify", dest="only", action="store_const", const=FURTHER, help="the other tools")
     parser.add_argument("--wheel", type=Path, help="try this wheel in place of the checkout")
     parser.add_argument("--installed", action="store_true", help="use the environments of the last run")
     options, for_pytest = parser.parse_known_args()

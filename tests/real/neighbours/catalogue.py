@@ -7,6 +7,7 @@ from tests.support.processes import ROOT
 
 ENVIRONMENTS = ROOT / "build" / "neighbours"
 PROGRAMS = ROOT / "tests/real/neighbours/programs"
+RECIPES = ("tests/real/neighbours/recipes.py",)
 
 
 @dataclass(frozen=True)
@@ -26,7 +27,7 @@ class Neighbour:
     """Whether it keeps objects for all code that runs, with or without a member."""
     follows_requests: bool = False
     """Whether ShardMiddleware continues its traces on the owner."""
-    checks: tuple[str, ...] = ("tests/real/neighbours/checks.py", "tests/real/neighbours/recipes.py")
+    checks: tuple[str, ...] = ("tests/real/neighbours/checks.py",)
     """The files with its tests."""
     extra: str = "fastapi"
 
@@ -108,16 +109,19 @@ NEIGHBOURS = {
 }
 
 TOOLS = NEIGHBOURS | {
-    "sentry2": Neighbour("sentry-sdk<3 hypercorn"),
-    "celery": Neighbour("celery"),
+    "sentry2": Neighbour("sentry-sdk<3 hypercorn", checks=RECIPES),
+    "celery": Neighbour("celery", checks=RECIPES),
     "dask": Neighbour(
         "distributed",
         # it too would find its own address by a route to a public one
         at_start="import distributed.utils as utils; utils._get_ip = lambda *_, **__: '127.0.0.1'",
+        checks=RECIPES,
     ),
-    "trio": Neighbour("trio"),
+    "trio": Neighbour("trio", checks=RECIPES),
 }
-"""The environments of ``make neighbours``. Only recipes.py uses the added ones."""
+"""The environments of ``make neighbours``. recipes.py also uses those of Sentry and OpenTelemetry."""
+FURTHER = [name for name in NEIGHBOURS if name not in ("opentelemetry", "sentry")]
+"""These only repeat checks.py under other tools, before a release."""
 
 HOSTS = Neighbour(
     "gevent eventlet gunicorn uvloop freezegun time-machine sentry-sdk coverage debugpy ipykernel flask "

@@ -1,7 +1,7 @@
 """A service as the manual shows it: shards, locks, the admin application, and no logging configuration.
 
-The argument is a JSON object with the arguments of ``rapid.Cluster``, and ``hold``: a lock that it takes and
-never releases. The secret and the token come from the environment.
+The argument is a JSON object with the arguments of ``rapid.Cluster``. The secret and the token come from the
+environment.
 """
 
 import asyncio
@@ -17,17 +17,14 @@ async def work(*_):
     await asyncio.Event().wait()
 
 
-async def main(hold=None, **options):
+async def main(**options):
     cluster = rapid.Cluster(**options)
     async with (
         Admin(cluster, token=os.environ["RAPID_ADMIN_TOKEN"]).serve("0.0.0.0:7480"),
         cluster,
         rapid.shards(cluster, 12, work, name="orders"),
-        rapid.locks(cluster) as locks,
+        rapid.locks(cluster),
     ):
-        if hold is not None:
-            async with locks.hold(hold):
-                await work()
         await work()
 
 

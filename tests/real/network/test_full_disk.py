@@ -2,7 +2,6 @@
 
 import asyncio
 import errno
-import shutil
 import subprocess
 import sys
 from contextlib import closing
@@ -24,8 +23,6 @@ LARGE = {"padding": "x" * 12_000}
 def test_a_full_disk(scenario, tmp_path):
     mount = 'mount -t tmpfs -o size=256k tmpfs "$1" && shift && exec "$@"'
     inside = ("unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh", tmp_path)
-    if not shutil.which("unshare") or subprocess.run([*inside, "true"], check=False).returncode:
-        pytest.skip("cannot mount a file system in a new namespace: that needs root on Linux")
     command = [*inside, sys.executable, "-m", "tests.real.network.test_full_disk", scenario, tmp_path]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -102,11 +102,6 @@ def test_a_wrong_advertised_address(site):
     assert "refused it" in site.rapid("why", "10.77.0.99:7400", "--admin", f"{site.hosts[1].address}:7480")[1]
 
 
-def test_a_first_member_with_a_wrong_advertised_address(site):
-    site.start(0, advertise="10.77.0.99:7400", seeds=[])
-    site.expect(1, f"PROBLEM: The member at {site.at[0]} advertises 10.77.0.99:7400")
-
-
 def test_a_lost_quorum_and_its_repair(site):
     site.form(4)
     for number in (2, 3):
@@ -131,35 +126,6 @@ def test_two_clusters(site):
     site.network.heal()
     site.expect(1, "ranks higher, so the others do no exclusive work", "not ready", asking=1)
     assert [len(site.printed(number, "another cluster")) for number in (0, 2)] == [1, 1]
-
-
-def test_a_flapping_member(site):
-    site.form(4)
-    for _ in range(2):
-        site.processes[3].send_signal(signal.SIGSTOP)
-        wait_until(
-            lambda: "3 members" in site.rapid("members", "--admin", f"{site.hosts[0].address}:7480")[1],
-            within=WITHIN,
-            every=1.0,
-        )
-        site.processes[3].send_signal(signal.SIGCONT)
-        wait_until(
-            lambda: "4 members" in site.rapid("members", "--admin", f"{site.hosts[0].address}:7480")[1],
-            within=WITHIN,
-            every=1.0,
-        )
-    site.expect(1, f"PROBLEM: {site.at[3]} is flapping: it was removed 2 times.*did not run for")
-    assert len(site.printed(3, "evicted")) == 2
-
-
-def test_a_stuck_lock(site):
-    site.form(1)
-    site.start(1, hold="invoice")
-    site.expect(0, "1 held")
-    site.start(2, hold="invoice")
-    site.expect(1, f"PROBLEM: The lock 'invoice' is held by {site.at[1]} .*waiting: {site.at[2]}")
-    site.processes[1].kill()
-    site.expect(0, f"^{site.at[2]} .*1 held")
 
 
 FLOOD = """

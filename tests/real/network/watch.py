@@ -69,12 +69,6 @@ class Watch:
         await self.cluster.until(removed, within, missing)
 
     @property
-    def seconds(self) -> tuple[float, float]:
-        """Seconds from the fault until the first and the last other member had removed the struck ones."""
-        times = [view["t"] - self.since for agent in self.others if (view := self.removal(agent))]
-        return min(times), max(times)
-
-    @property
     def changes(self) -> int:
         """The number of view changes in which the struck members were removed."""
         last: int = max(view["version"] for agent in self.others if (view := self.removal(agent)))

@@ -26,10 +26,12 @@ from .servers import Servers, until
 
 pytestmark = [pytest.mark.web, pytest.mark.linux]
 
-SERVERS = {
-    "uvicorn": "uvicorn --host={host} --port={port} --timeout-graceful-shutdown=4 --no-access-log",
+GUNICORN = {
     "gunicorn-asgi": "gunicorn --bind={host}:{port} --worker-class=asgi",
     "gunicorn-uvicorn": "gunicorn --bind={host}:{port} --worker-class=uvicorn_worker.UvicornWorker",
+}
+SERVERS = GUNICORN | {
+    "uvicorn": "uvicorn --host={host} --port={port} --timeout-graceful-shutdown=4 --no-access-log"
 }
 ENDLESS = """
 import asyncio
@@ -147,7 +149,7 @@ class Site:
             await asyncio.sleep(0.05)
 
 
-@pytest.fixture(params=SERVERS)
+@pytest.fixture(params=["uvicorn", *(pytest.param(name, marks=pytest.mark.verify) for name in GUNICORN)])
 async def site(request, tmp_path):
     (tmp_path / "service.py").write_text(python(ROOT / "docs/tutorial.md")[1].code + ENDLESS)
     with Servers(tmp_path) as servers:

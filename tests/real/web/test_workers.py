@@ -40,7 +40,7 @@ def gunicorn(servers, port, count):
     return servers.start(*members, sys.executable, "-m", "gunicorn", *options, "shop:app")
 
 
-@pytest.mark.parametrize("count", [1, 2, 4])
+@pytest.mark.parametrize("count", [1, 2, pytest.param(4, marks=pytest.mark.verify)])
 @pytest.mark.parametrize("start", [uvicorn, gunicorn])
 async def test_the_service_comes_back(start, count, tmp_path):
     port, dead = free_port(), set()

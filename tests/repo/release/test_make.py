@@ -70,7 +70,7 @@ def run_ci(folder, script, *arguments, make='echo "output of $1"'):
     [
         *(("run", one) for one in ("nothing", "lint", "demo", "types", "test", "docs", "check-wheel")),
         *(("run", one) for one in ("REST=library project", "verify tests/release")),
-        *(("nightly", one) for one in ("REST=library", "types", "check-package", "compat")),
+        *(("nightly", one) for one in ("network", "types", "check-package", "compat", "linearizability")),
         *(("nightly", one) for one in ("nothing", "install", "REST=slow", "bench-smoke")),
     ],
 )

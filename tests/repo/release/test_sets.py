@@ -95,7 +95,7 @@ def test_every_case_belongs_to_a_set(commands, tmp_path):
 
 @pytest.mark.parametrize("target", ["hosts", "neighbours", "windows", "macos"])
 def test_the_cases_that_need_a_runner_of_their_own_belong_to_a_set(commands, target):
-    assert {f"make {target}", f"make {target} 'PYTEST_FLAGS=-n 4'"} & set(commands)
+    assert ["make", target] in [command.split()[:2] for command in commands]
 
 
 def test_the_check_finds_a_case_in_no_set():

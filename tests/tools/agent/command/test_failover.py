@@ -1,4 +1,4 @@
-"""Three real processes at default settings through ten kills, stops and restarts: ``make failover``."""
+"""Three real processes at default settings through kills, stops and restarts: ``make failover``."""
 
 import asyncio
 import json
@@ -23,7 +23,8 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.failover, pytest.mark.timeout(600)]
 
-FAULTS = [signal.SIGKILL, signal.SIGSTOP, signal.SIGINT] * 3 + [signal.SIGKILL]
+FAULTS = [signal.SIGKILL, signal.SIGSTOP, signal.SIGINT]
+ROUNDS = pytest.mark.parametrize("rounds", [1, pytest.param(3, marks=pytest.mark.verify)])
 CHILD = """
 import os, signal, time
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
@@ -61,7 +62,8 @@ async def strike(members, victim, fault, start, is_replaced):
     await asyncio.sleep(6.0)
 
 
-async def test_a_schedule_starts_no_tick_twice_and_skips_none(programs, tmp_path):
+@ROUNDS
+async def test_a_schedule_starts_no_tick_twice_and_skips_none(programs, tmp_path, rounds):
     (tmp_path / "report.py").write_text(recipe("run-once.md", "rapid.schedule"))
     seeds = free_endpoints(3)
 
@@ -83,7 +85,7 @@ async def test_a_schedule_starts_no_tick_twice_and_skips_none(programs, tmp_path
 
     members = [start(number) for number in range(3)]
     await until(lambda: len(ticks()) >= 4, programs.describe)
-    for fault in FAULTS:
+    for fault in FAULTS * rounds:
         await next_punctual_tick()
         await strike(members, members.index(ticks()[-1][1]), fault, start, next_punctual_tick)
     await next_punctual_tick()
@@ -92,7 +94,8 @@ async def test_a_schedule_starts_no_tick_twice_and_skips_none(programs, tmp_path
     assert started == Counter(range(min(started), max(started) + 1, 2)), programs.describe()
 
 
-async def test_rapid_run_never_has_two_children(programs, tmp_path):
+@ROUNDS
+async def test_rapid_run_never_has_two_children(programs, tmp_path, rounds):
     seeds, log = free_endpoints(3), tmp_path / "children.log"
     log.touch()
 
@@ -114,7 +117,7 @@ async def test_rapid_run_never_has_two_children(programs, tmp_path):
     for member in members:
         await member.said("joined cluster")
     await asyncio.sleep(6.0)
-    for fault in FAULTS:
+    for fault in FAULTS * rounds:
         child = await working()
         victim = [member.pid for member in members].index(parent_of(parent_of(child)))
         await strike(members, victim, fault, start, lambda child=child: working(child))
@@ -123,7 +126,7 @@ async def test_rapid_run_never_has_two_children(programs, tmp_path):
     # all children append to one file, so an overlap shows as a child that returns after another one
     terms = [one for one, following in pairwise([*steps(), None]) if one != following]
     print(f"{len(terms)} children, {len(steps())} steps")
-    assert len(terms) == len({pid for pid, _ in terms}) > len(FAULTS), programs.describe()
+    assert len(terms) == len({pid for pid, _ in terms}) > len(FAULTS) * rounds, programs.describe()
     tokens = [FencingToken.parse(token) for _, token in terms]
     assert tokens == sorted(tokens)
 
@@ -168,7 +171,7 @@ async def test_celery_beat_sends_from_one_member_and_fails_over(programs, tmp_pa
         for member in members:
             await member.said("joined cluster")
         await asyncio.sleep(6.0)
-        for fault in FAULTS[:3]:
+        for fault in FAULTS:
             beat = await sending()
             victim = [member.pid for member in members].index(parent_of(parent_of(beat)))
             await strike(members, victim, fault, start, lambda beat=beat: sending(beat))

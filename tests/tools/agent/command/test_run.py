@@ -40,7 +40,7 @@ async def test_signals_and_the_exit_status_pass_through(programs):
     assert not is_running(pid)
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_a_command_that_exits_ends_the_member_with_its_status(programs, tmp_path):
     (tmp_path / "input").write_text("from stdin\n")
     with (tmp_path / "input").open() as stdin:
@@ -50,7 +50,7 @@ async def test_a_command_that_exits_ends_the_member_with_its_status(programs, tm
     assert "problem\n" in member.log
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_a_stopped_member_loses_its_command_and_starts_it_again_later(programs):
     member = run(programs, SERVICE)
     [[pid, _]] = await until(lambda: started(member), programs.describe)
@@ -63,7 +63,7 @@ async def test_a_stopped_member_loses_its_command_and_starts_it_again_later(prog
     assert await member.status() == 3
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_each_shard_has_one_command_and_moves_when_its_member_leaves(programs):
     options = ("--shards", "12", "--admin", "127.0.0.1:0")
     first = run(programs, SERVICE, *options)
@@ -83,7 +83,7 @@ async def test_each_shard_has_one_command_and_moves_when_its_member_leaves(progr
     await until(lambda: shards_of(first) == shards, programs.describe)
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_with_oldest_the_member_announces_its_age(programs):
     member = run(programs, SERVICE, "--oldest")
     await until(lambda: started(member), programs.describe)
@@ -92,7 +92,7 @@ async def test_with_oldest_the_member_announces_its_age(programs):
         assert str(other.view.leader(oldest=True).endpoint) == seed
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_a_second_signal_kills_a_command_that_ignores_the_first(programs):
     script = 'trap "echo ignored" INT TERM; echo up $$; while :; do sleep 0.1; done'
     member = run(programs, script, "--grace", "5m")
@@ -103,7 +103,7 @@ async def test_a_second_signal_kills_a_command_that_ignores_the_first(programs):
     assert await member.status() == 128 + signal.SIGKILL
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_a_program_that_the_system_refuses_is_named(programs, tmp_path):
     (tmp_path / "broken").write_text("no interpreter line")
     (tmp_path / "broken").chmod(0o755)
@@ -137,7 +137,7 @@ async def received(member):
     return [line for line in member.output.split() if line in ("SIGTERM", "SIGUSR1")]
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_under_nohup_a_hang_up_ends_nothing(programs):
     member, _ = await start_counter(programs, "nohup")
     member.send_signal(signal.SIGHUP)
@@ -145,7 +145,7 @@ async def test_under_nohup_a_hang_up_ends_nothing(programs):
     assert "ignores True" in member.output
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 @pytest.mark.linux
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGUSR1])
 async def test_a_signal_to_all_processes_reaches_the_command_once(programs, number):
@@ -156,7 +156,7 @@ async def test_a_signal_to_all_processes_reaches_the_command_once(programs, numb
     assert await received(member) == [number.name]
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_a_signal_that_misses_the_command_is_passed_on(programs):
     member, pid = await start_counter(programs)
     # as `pkill python` does, if the command is another program
@@ -186,7 +186,7 @@ def test_bad_arguments_are_refused_before_the_member_starts(arguments, status, m
     assert message in capsys.readouterr().err
 
 
-@pytest.mark.failover
+@pytest.mark.slow
 async def test_commands_run_during_and_after_a_rollout_of_a_much_longer_lease(programs):
     old = run(programs, SERVICE, "--shards", "16")
     seed = await old.said(r"listening on (\S+)")

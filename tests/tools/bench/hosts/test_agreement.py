@@ -16,6 +16,7 @@ from .lab import HOSTS, Benchmark, Lab
 
 pytestmark = pytest.mark.many_hosts
 
+RUNS = pytest.mark.parametrize("runs", [1, pytest.param(5, marks=pytest.mark.verify)])
 SECONDS = {
     "bootstrap": "bootstrap_seconds",
     "crash": "crash_seconds",
@@ -40,26 +41,25 @@ def rows(benchmark: Benchmark, query: str) -> list[tuple]:
 def assert_agreement(one: Benchmark, many: Benchmark, experiment: str) -> None:
     """The medians differ by no more than the two spreads (the largest minus the smallest value) together."""
     both = [values(benchmark, experiment, SECONDS[experiment]) for benchmark in (one, many)]
-    for where, found in zip(("one machine", "six hosts"), both, strict=True):
-        print(f"\n{experiment}, {where}: {statistics.median(found):.3f} s", end="")
-        print(f" ({min(found):.3f} to {max(found):.3f}, {len(found)} runs)", end=" ")
-    difference = abs(statistics.median(both[0]) - statistics.median(both[1]))
-    assert difference <= sum(max(found) - min(found) for found in both)
+    if len(both[0]) > 1:  # one run has no spread
+        difference = abs(statistics.median(both[0]) - statistics.median(both[1]))
+        assert difference <= sum(max(found) - min(found) for found in both), both
 
 
-def test_bootstrap_and_crash_agree_with_one_machine(lab: Lab, tmp_path: Path) -> None:
-    arguments = "bootstrap crash --nodes 12 --runs 5 --settle 1"
+@RUNS
+def test_bootstrap_and_crash_agree_with_one_machine(lab: Lab, tmp_path: Path, runs: int) -> None:
+    arguments = f"bootstrap crash --nodes 12 --runs {runs} --settle 1"
     one = lab.start(arguments, tmp_path / "one", None)
     one.finish()
     many = lab.start(arguments, tmp_path / "many", lab.inventory())
     many.finish()
     placed = Counter(rows(many, "select run, host from processes"))
-    assert placed == {(run, server.name): 2 for run in range(1, 11) for server in lab.servers}
+    assert placed == {(run, server.name): 2 for run in range(1, 2 * runs + 1) for server in lab.servers}
     addresses = {server.name: server.host.address for server in lab.servers}
     for host, name in rows(many, "select host, name from processes"):
         assert name.startswith(f"{addresses[host]}:")
     logs = list(many.directory.glob("bench-logs/*/*.log"))
-    assert len(logs) == 10 * 12
+    assert len(logs) == 2 * runs * 12
     assert all('"size": 12' in log.read_text() for log in logs)
     subprocess.run([sys.executable, "-m", "rapid", "bench", "report"], cwd=many.directory, check=True)
     assert "6 hosts" in (many.directory / "bench-report/summary.md").read_text()
@@ -67,12 +67,13 @@ def test_bootstrap_and_crash_agree_with_one_machine(lab: Lab, tmp_path: Path) ->
         assert_agreement(one, many, experiment)
 
 
-def test_loss_agrees_with_one_machine(lab: Lab, tmp_path: Path) -> None:
+@RUNS
+def test_loss_agrees_with_one_machine(lab: Lab, tmp_path: Path, runs: int) -> None:
     # these runs mostly wait, so they overlap; a fault that reached the other benchmark's members would show
     pairs = {
         experiment: [
             lab.start(
-                f"{experiment} --nodes 8 --runs 4 --settle 1 --fault 20",
+                f"{experiment} --nodes 8 --runs {runs} --settle 1 --fault 20",
                 tmp_path / f"{experiment}-{n}",
                 hosts,
             )
@@ -101,7 +102,6 @@ def test_delay_and_wrong_clocks_are_measured_and_corrected(lab: Lab, tmp_path: P
     # a join takes at least two round trips, and an uncorrected clock would add or subtract minutes
     for experiment in ("bootstrap", "crash"):
         (seconds,) = values(many, experiment, SECONDS[experiment])
-        print(f"\n{experiment} with {2 * delay * 1000:.0f} ms round trips: {seconds:.3f} s", end=" ")
         assert 4 * delay < seconds < 60
     views = (
         "select at - begun, ended - at from views"
