@@ -254,12 +254,19 @@ CHANGES = {
         {"shards": 16, "even": True, "ring": ring_with(zone="rack")},
     ),
 }
+RULES = {
+    "identity is added": ({"shards": 16}, {"shards": 16, "ring": ring_with(identity="size")}),
+    "identity is dropped": ({"shards": 16, "ring": ring_with(identity="size")}, {"shards": 16}),
+    "even is added": ({"shards": 16}, {"shards": 16, "even": True, "ring": ring_with(zone="rack")}),
+    "oldest is added": ({}, {"oldest": True}),
+    "oldest is dropped": ({"oldest": True}, {}),
+}
 
 
-@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("change", CHANGES | RULES)
 @virtual(seeds=2)
 async def test_a_rollout_of_other_arguments_has_one_owner_and_keeps_the_state(network, change):
-    relay, (before, after) = Relay(), CHANGES[change]
+    relay, (before, after) = Relay(), (CHANGES | RULES)[change]
 
     async def add(size, role, options):
         metadata = {"role": role, "size": str(size), "rack": str(size % 2)}
@@ -275,7 +282,27 @@ async def test_a_rollout_of_other_arguments_has_one_owner_and_keeps_the_state(ne
     await network.until(lambda: len(relay.owners) == before.get("shards", 1))
     assert not relay.problems
     assert set(relay.owners.values()) <= set(network.members)
-    assert DIFFERING in [one.event for one in network.events]
+    assert (DIFFERING in [one.event for one in network.events]) == (change in CHANGES)
+
+
+class Sticky(HashRing):
+    def owner(self, key):
+        return self.members[0]
+
+
+@pytest.mark.parametrize(
+    "other", [{"shards": 17}, {"shards": 16, "ring": lambda view: Sticky(view.members, identity="name")}]
+)
+@virtual
+async def test_a_member_that_cannot_name_the_next_owners_does_not_keep_them_waiting(network, other):
+    relay = Relay()
+    first = await network.add(app=relay.app(**other), metadata={"name": "a"})
+    await network.until(lambda: relay.owners)
+    for _ in range(2):
+        await network.add(app=relay.app(16))
+    await network.until(lambda: len(relay.owners) == 16 and first not in relay.owners.values(), timeout=5)
+    assert {(state, owner) for _, state, owner in relay.problems} == {(None, None)}
+    assert "state was not handed off" in [one.event for one in network.events]
 
 
 @virtual(seeds=2)
