@@ -31,7 +31,7 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.keeper import LONGEST_ROUND
 
 KEEPERS, MOST_KEEPERS = 3, 8
-"""If a third of the voters fails, it includes the first ``MOST_KEEPERS`` in at most one case of 6,561."""
+"""If a third of the voters fails, the odds that it includes all these keepers are 3 ** -MOST_KEEPERS."""
 RELAYS = 3
 STEP = 0.1
 """The fraction of a lease after which an answer is late."""
