@@ -305,6 +305,19 @@ async def test_a_member_that_cannot_name_the_next_owners_does_not_keep_them_wait
     assert "state was not handed off" in [one.event for one in network.events]
 
 
+@virtual
+async def test_members_that_differ_in_the_members_of_a_subclass_never_share_an_item(network):
+    ledger = Ledger()
+    old = await network.start(2, app=ledger.shards(lambda view: Sticky(view.members)))
+    app = ledger.shards(lambda view: Sticky(view.ring(role="new").members))
+    new = await network.add(app=app, metadata={"role": "new"})
+    await network.until(lambda: DIFFERING in [one.event for one in network.events])
+    for member in old:
+        await network.stop(member)
+    await network.until(lambda: list(ledger.running.values()) == [new] * 16)
+    assert not ledger.overlaps
+
+
 @virtual(seeds=2)
 async def test_work_follows_updates_of_the_metadata_with_its_state(network):
     relay, ring = Relay(), ring_with(role="on")
