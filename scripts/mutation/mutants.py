@@ -27,6 +27,11 @@ class Variant(NamedTuple):
     source: str
     lines: range
 
+    @property
+    def key(self) -> tuple[str, str]:
+        """Identifies the mutant for as long as its function stays the same."""
+        return self.mutant.function, self.source
+
 
 def find_functions(source: str) -> dict[str, ast.FunctionDef]:
     """Return the functions and methods of a module by name."""

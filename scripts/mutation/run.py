@@ -2,27 +2,33 @@
 
 Each module's mutants meet the tests that `scopes.toml` names for it. The run fails if a folder's score is too
 low. It prints the survivors of the chosen modules, or else of those that have changed since the last release.
-The checkout is not changed.
+The checkout is not changed. An interrupted run is resumed, unless any code or test has changed meanwhile.
 """
 
 import argparse
+import hashlib
+import multiprocessing
 import pickle
 import subprocess
 import sys
 import tomllib
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from scripts.mutation.mutants import Mutant, changed_functions, make_variants
-from scripts.mutation.trial import find_survivors
+from scripts.mutation.mutants import Mutant, Variant, changed_functions, make_variants
+from scripts.mutation.trial import Killers, find_killers
 from scripts.releases import COMMITS
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 BUILD = ROOT / "build" / "mutants"
+TABLE = tomllib.loads((HERE / "scopes.toml").read_text())
+INPUTS = "rapid/**/*.py", "tests/**/*.py", "scripts/mutation/*.*", "pyproject.toml", "requirements.lock"
+PRELOADED = ["scripts.mutation.trial", "hypothesis", "rapid.simulation", "rapid.testing"]
+"""What each module's session would otherwise import anew."""
 
 
 @dataclass(frozen=True)
@@ -38,6 +44,10 @@ class Scope:
     def folder(self) -> str:
         return "/".join(Path(self.module).parts[:2])
 
+    @property
+    def record(self) -> Path:
+        return BUILD / f"{self.module.replace('/', '.')}.record"
+
 
 @dataclass(frozen=True)
 class Result:
@@ -50,6 +60,17 @@ class Result:
     @property
     def total(self) -> int:
         return self.killed + len(self.survivors)
+
+
+@dataclass
+class Record:
+    """The last trial of a module, as kept in ``BUILD``."""
+
+    source: str = ""
+    variants: list[Variant] = field(default_factory=list)
+    killers: Killers = field(default_factory=dict)
+    inputs: str | None = None
+    """The digest of the checkout, if all mutants were tried on it."""
 
 
 def judge(results: Sequence[Result], scopes: Sequence[Scope], least: dict[str, int]) -> list[str]:
@@ -69,17 +90,34 @@ def judge(results: Sequence[Result], scopes: Sequence[Scope], least: dict[str, i
     return failed
 
 
-def run(scope: Scope, *, again: bool) -> Result:
-    """Try the mutants of a module; ``again`` only the last survivors, if the source is the same."""
-    source = (ROOT / scope.module).read_text()
-    last = BUILD / f"{scope.module.replace('/', '.')}.pickle"
-    tried, killed, variants = pickle.loads(last.read_bytes()) if again and last.exists() else (None, 0, [])
-    if tried != source:
-        killed, variants = 0, list(make_variants(scope.module, source))
-    survivors = find_survivors(scope.module, variants, [*scope.options, *scope.tests]) if variants else []
-    killed += len(variants) - len(survivors)
-    last.write_bytes(pickle.dumps((source, killed, survivors)))
-    return Result(scope, killed, [variant.mutant for variant in survivors])
+def digest_inputs() -> str:
+    """Return a digest of all that a result depends on."""
+    paths = sorted(path for pattern in INPUTS for path in ROOT.glob(pattern))
+    return hashlib.sha256(
+        repr([sys.version, *((path, path.read_bytes()) for path in paths)]).encode()
+    ).hexdigest()
+
+
+def load(scope: Scope) -> Record:
+    """Return the last trial of a module, with the mutants of its present source."""
+    record = Record(**pickle.loads(scope.record.read_bytes())) if scope.record.exists() else Record()
+    if record.source != (source := (ROOT / scope.module).read_text()):
+        record.source, record.variants = source, list(make_variants(scope.module, source))
+    return record
+
+
+def run(scope: Scope, record: Record, *, inputs: str, again: bool) -> Result:
+    """Try the mutants of a module, unless that was done on these inputs; ``again`` only the survivors."""
+    if record.inputs != inputs:
+        kept = record.killers if again else {}
+        tried = [variant for variant in record.variants if variant.key not in kept]
+        arguments, budget = [*scope.options, *scope.tests], TABLE["budgets"][scope.folder]
+        found = find_killers(scope.module, tried, arguments, record.killers, budget) if tried else {}
+        record.killers, record.inputs = kept | found, None if kept else inputs
+        scope.record.with_suffix(".new").write_bytes(pickle.dumps(vars(record)))
+        scope.record.with_suffix(".new").replace(scope.record)
+    survivors = [variant.mutant for variant in record.variants if variant.key not in record.killers]
+    return Result(scope, len(record.variants) - len(survivors), survivors)
 
 
 def has_changed(module: str, commit: str) -> bool:
@@ -98,10 +136,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--since", help="try only the modules that have changed since a release or commit")
     options = parser.parse_args(arguments)
-    table = tomllib.loads((HERE / "scopes.toml").read_text())
     scopes = [
         Scope(module, tuple(entry["tests"]), tuple(entry.get("options", ())))
-        for module, entry in table["modules"].items()
+        for module, entry in TABLE["modules"].items()
     ]
     chosen = [scope for scope in scopes if not options.paths or scope.module.startswith(tuple(options.paths))]
     if not chosen:
@@ -112,16 +149,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
     shown = [scope for scope in chosen if options.paths or has_changed(scope.module, commit)]
     results: list[Result] = []
     BUILD.mkdir(parents=True, exist_ok=True)
+    processes = multiprocessing.get_context("forkserver")
+    processes.set_forkserver_preload(PRELOADED)
+    work = partial(run, inputs=digest_inputs(), again=options.again)
     # pytest runs only once in a process
-    with ProcessPoolExecutor(options.jobs, max_tasks_per_child=1) as pool:
-        for result in pool.map(partial(run, again=options.again), chosen):
+    with ProcessPoolExecutor(options.jobs, processes, max_tasks_per_child=1) as pool:
+        for result in pool.map(work, chosen, map(load, chosen), buffersize=4 * options.jobs):
             results.append(result)
             if result.total:
                 print(f"{result.scope.module}: {result.killed} of {result.total} killed", flush=True)
             if result.scope in shown:
                 for mutant in sorted(result.survivors):
                     print(f"survives: {mutant}", flush=True)
-    if failed := judge(results, scopes, table["scores"]):
+    if failed := judge(results, scopes, TABLE["scores"]):
         print(f"the score is too low in: {', '.join(failed)}", file=sys.stderr)
     return bool(failed)
 

@@ -1,11 +1,14 @@
 """Tries the mutants of one module within one pytest session.
 
 A session for each mutant would take a second to start. So the tests are collected once, and each mutant gets
-a fork in which its function has other code. It meets only the tests that reach its statement, fastest first.
+a fork in which its function has other code. It meets only the tests that reach its statement, beginning with
+those that have killed most for their time.
 """
 
 import gc
 import importlib
+import inspect
+import mmap
 import os
 import pickle
 import resource
@@ -13,13 +16,18 @@ import signal
 import sys
 import time
 import traceback
+from bisect import bisect
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
+from itertools import accumulate
 from textwrap import indent
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import NamedTuple
 
 import pytest
+from _pytest.python import DirectParamFixtureDef
 from _pytest.runner import runtestprotocol
 
 from scripts.mutation.mutants import Variant
@@ -32,9 +40,14 @@ VARIABLES = {
     "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
     "PYTEST_PLUGINS": "_hypothesis_pytestplugin,pytest_asyncio.plugin,pytest_timeout",
 }
+TOOL = sys.monitoring.COVERAGE_ID
 MEMORY_LIMIT = 2 << 30
-SLOWER, SLACK = 3, 0.4
+SLOWER, SLACK = 5, 0.4
 """A test may take so many times its usual CPU time, plus so many seconds: many mutants never end."""
+
+
+type Killers = dict[tuple[str, str], str]
+"""The names of tests, by :attr:`Variant.key`."""
 
 
 class TrialError(Exception):
@@ -44,78 +57,138 @@ class TrialError(Exception):
 class _Test(NamedTuple):
     seconds: float
     number: int
+    name: str
     lines: set[int]
     """The lines of the module that it runs."""
 
 
-def find_survivors(module: str, variants: Sequence[Variant], arguments: Sequence[str]) -> list[Variant]:
-    """Return the mutants that pass the tests which these arguments of pytest select."""
+def find_killers(
+    module: str, variants: Sequence[Variant], arguments: Sequence[str], earlier: Killers, budget: float
+) -> Killers:
+    """Return the test that kills each mutant, of those that the arguments of pytest select.
+
+    The killers of an ``earlier`` trial are tried first. A mutant meets the fastest tests that fit into
+    ``budget`` seconds of CPU time, and none that takes over a third of that.
+    """
     os.environ.update(VARIABLES)
-    trial = _Trial(module, variants)
+    trial = _Trial(module, variants, earlier, budget)
     if pytest.main([*OPTIONS, *arguments], plugins=[trial]) != pytest.ExitCode.OK:
         raise TrialError(f"the mutants of {module} could not be tried; see above")
-    return trial.survivors
+    return trial.killers
 
 
 class _Trial:
     """A plugin of pytest that runs the tests once for each mutant."""
 
-    def __init__(self, module: str, variants: Sequence[Variant]) -> None:
+    def __init__(self, module: str, variants: Sequence[Variant], earlier: Killers, budget: float) -> None:
         self._name = module.removesuffix(".py").replace("/", ".")
         self._variants = variants
+        self._earlier = earlier
+        self._budget = budget
         self._is_mutated = False
-        self.survivors: list[Variant] = []
+        self._running = memoryview(mmap.mmap(-1, 8)).cast("q")
+        """The number of the test that a fork is running, in shared memory: the fork may end at any time."""
+        self.killers: Killers = {}
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-        if call.excinfo is None or call.excinfo.errisinstance(pytest.skip.Exception):
-            return
-        if not self._is_mutated:
-            raise TrialError(f"{item.nodeid} fails without a mutant") from call.excinfo.value
-        os._exit(0)  # a report would take longer than most tests
+        if call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
+            self._fail(item, call.excinfo.value)
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         if session.testsfailed:
             raise TrialError("some tests could not be collected")
-        module = importlib.import_module(self._name)
+        module, items = importlib.import_module(self._name), session.items
         gc.freeze()  # a collection in a fork would copy all pages
-        tests = _fork(partial(_trace, module, session.items))
+        tests = _fork(partial(self._trace, module, items))
         if tests is None:
             raise TrialError("the tests have ended without a result")
+        kills = defaultdict[str, Counter[int]](Counter)
         for variant in self._variants:
+            killer, counts = self._earlier.get(variant.key), kills[variant.mutant.function]
             reaching = [test for test in tests if not test.lines.isdisjoint(variant.lines)]
-            if _fork(partial(self._try, module, variant, reaching, session.items)):
-                self.survivors.append(variant)
+            del reaching[bisect([*accumulate(test.seconds for test in reaching)], self._budget) :]
+            reaching.sort(
+                key=lambda test: (test.name != killer, test.seconds / (1 + 9 * counts[test.number]))
+            )
+            if reaching and not _fork(partial(self._try, module, variant, reaching, items)):
+                counts[self._running[0]] += 1
+                self.killers[variant.key] = items[self._running[0]].nodeid
         return True
 
     def _try(
-        self, module: ModuleType, variant: Variant, tests: list[_Test], items: list[pytest.Item]
+        self, module: ModuleType, variant: Variant, tests: list[_Test], items: list[pytest.Function]
     ) -> bool:
         resource.setrlimit(resource.RLIMIT_AS, (MEMORY_LIMIT, MEMORY_LIMIT))
         _mutate(module, variant)
         self._is_mutated = True
         for test in tests:
+            self._running[0] = test.number
             signal.setitimer(signal.ITIMER_PROF, SLOWER * test.seconds + SLACK)
-            runtestprotocol(items[test.number], log=False, nextitem=None)
+            self._run(items[test.number])
         return True
 
+    def _trace(self, module: ModuleType, items: list[pytest.Function]) -> list[_Test]:
+        """Run the tests without a mutant, and return those that are fast enough, the fastest first."""
+        tests, lines, monitoring = [], set[int](), sys.monitoring
 
-def _trace(module: ModuleType, items: list[pytest.Item]) -> list[_Test]:
-    """Run the tests without a mutant, and return them with the fastest first."""
-    tests, lines = [], set[int]()
+        def note(code: CodeType, line: int) -> object:
+            lines.add(line)
+            return monitoring.DISABLE
 
-    def note(frame, event, argument):
-        lines.add(frame.f_lineno)
-        return note
+        def watch(code: CodeType, _: int) -> object:
+            if code.co_filename == module.__file__:
+                monitoring.set_local_events(TOOL, code, monitoring.events.LINE)
+                lines.add(code.co_firstlineno)  # for the default values
+            return monitoring.DISABLE
 
-    for number, item in enumerate(items):
-        began = time.process_time()
-        sys.settrace(lambda frame, *_: note if frame.f_code.co_filename == module.__file__ else None)
-        runtestprotocol(item, log=False, nextitem=None)
-        sys.settrace(None)
-        tests.append(_Test(time.process_time() - began, number, set(lines)))
-        lines.clear()
-    return sorted(tests)
+        monitoring.use_tool_id(TOOL, "mutants")
+        monitoring.register_callback(TOOL, monitoring.events.LINE, note)
+        monitoring.register_callback(TOOL, monitoring.events.PY_START, watch)
+        monitoring.set_events(TOOL, monitoring.events.PY_START)
+        signal.signal(signal.SIGPROF, lambda *_: pytest.skip("too slow"))
+        for number, item in enumerate(items):
+            monitoring.restart_events()
+            began = time.process_time()
+            with suppress(pytest.skip.Exception):
+                signal.setitimer(signal.ITIMER_PROF, self._budget / 3)
+                self._run(item)
+                if signal.setitimer(signal.ITIMER_PROF, 0)[0]:
+                    tests.append(_Test(time.process_time() - began, number, item.nodeid, set(lines)))
+            lines.clear()
+        return sorted(tests)
+
+    def _run(self, item: pytest.Function) -> None:
+        """Run a test, without pytest if possible: its protocol takes ten times as long as most tests."""
+        if not _is_plain(item):
+            runtestprotocol(item, log=False, nextitem=None)
+            return
+        try:
+            item.obj(**item.callspec.params if hasattr(item, "callspec") else {})
+        except pytest.skip.Exception:
+            pass
+        except BaseException as error:
+            self._fail(item, error)
+
+    def _fail(self, item: pytest.Item, error: BaseException) -> None:
+        if not self._is_mutated:
+            raise TrialError(f"{item.nodeid} fails without a mutant") from error
+        os._exit(0)  # a report would take longer than most tests
+
+
+def _is_plain(item: pytest.Function) -> bool:
+    """Return whether a test needs only its parameters. The fixtures of all tests clean up, as a fork does."""
+    info = item._fixtureinfo
+    if (
+        inspect.iscoroutinefunction(item.obj)
+        or item.get_closest_marker("skipif")
+        or "request" in info.argnames
+    ):
+        return False
+    return all(
+        isinstance(last, DirectParamFixtureDef) if name in info.argnames else last.baseid in ("", "tests")
+        for name, (*_, last) in info.name2fixturedefs.items()
+    )
 
 
 def _mutate(module: ModuleType, variant: Variant) -> None:

@@ -15,14 +15,14 @@ AFTER = "# moved\ndef same():\n    return 1\ndef new(): pass\nclass A:\n    def 
 TRIAL = """
 import sys
 from scripts.mutation.mutants import Mutant, Variant
-from scripts.mutation.trial import find_survivors
+from scripts.mutation.trial import find_killers
 bodies = {"wrong": "return 0", "endless": "while True: pass", "same": "return n + n"}
 variants = [
     Variant(Mutant("twice.py", "twice", "", name), f"def twice(n):\\n {body}", range(2, 3))
     for name, body in bodies.items()
 ]
-survivors = find_survivors("twice.py", variants, ["-p", "tests.conftest", "test_twice.py"])
-print("survivors:", *(variant.mutant.now for variant in survivors))
+killers = find_killers("twice.py", variants, ["-p", "tests.conftest", "test_twice.py"], {}, 1.0)
+print("survivors:", *(variant.mutant.now for variant in variants if variant.key not in killers))
 """
 
 
@@ -36,11 +36,13 @@ def test_a_mutant_is_named_by_the_lines_that_it_changes():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("fixture", ["", "monkeypatch"])
 @pytest.mark.parametrize(("expected", "told"), [(4, "survivors: same\n"), (5, "fails without a mutant")])
-def test_a_mutant_is_killed_only_by_a_test_that_passes_without_it(tmp_path, expected, told):
+def test_a_mutant_is_killed_only_by_a_test_that_passes_without_it(tmp_path, expected, told, fixture):
     (tmp_path / "twice.py").write_text("def twice(n):\n    return 2 * n\n")
     (tmp_path / "test_twice.py").write_text(
-        f"from twice import twice\ndef test(): assert twice(2) == {expected}"
+        f"from twice import twice\ndef test({fixture}): assert twice(2) == {expected}\n"
+        "def test_beyond_the_budget():\n while True: twice(2)"
     )
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     done = run_python("-c", TRIAL, cwd=tmp_path, env=environment, check=False)

@@ -1,12 +1,10 @@
 """How `make mutants` judges its results."""
 
 import ast
-import tomllib
 
-from scripts.mutation.mutants import Mutant
-from scripts.mutation.run import HERE, ROOT, Result, Scope, judge
+from scripts.mutation.mutants import Mutant, Variant
+from scripts.mutation.run import ROOT, TABLE, Result, Scope, judge, load, run
 
-TABLE = tomllib.loads((HERE / "scopes.toml").read_text())
 SURVIVOR = Mutant("rapid/protocol/a.py", "Class.method", "a < 1", "a <= 1")
 A, B, OTHER = (Scope(f"rapid/{name}.py", ()) for name in ("protocol/a", "protocol/join/b", "detection/c"))
 LEAST = {"rapid/protocol": 90, "rapid/detection": 50}
@@ -25,6 +23,20 @@ def test_a_folder_is_judged_only_if_all_its_modules_were_tried(capsys):
         "rapid/detection"
     ]
     assert "rapid/protocol: not judged" in capsys.readouterr().out
+
+
+def test_a_module_is_tried_again_unless_all_its_mutants_were_tried_on_this_checkout(monkeypatch, tmp_path):
+    variants, tried = [Variant(SURVIVOR, source, range(1)) for source in "ab"], []
+    scope = Scope("rapid/protocol/__init__.py", ())
+    monkeypatch.setattr("scripts.mutation.run.BUILD", tmp_path)
+    monkeypatch.setattr("scripts.mutation.run.make_variants", lambda *_: variants)
+    monkeypatch.setattr(
+        "scripts.mutation.run.find_killers",
+        lambda _, some, *rest: tried.append(len(some)) or {variants[0].key: "test"},
+    )
+    for inputs, again in ("old", False), ("old", False), ("new", True), ("new", False), ("newer", False):
+        assert run(scope, load(scope), inputs=inputs, again=again).killed == 1
+    assert tried == [2, 1, 2, 2]
 
 
 def test_every_listed_module_has_a_score_and_test_files():
