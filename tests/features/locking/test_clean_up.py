@@ -74,17 +74,14 @@ async def test_a_clean_up_that_waits_for_its_own_lock_does_not_prolong_the_relea
 
 
 @virtual
-async def test_a_body_learns_of_its_loss_after_a_failed_group_and_a_long_clean_up(network):
+async def test_a_body_learns_of_its_loss_after_a_swallowed_cancellation_and_a_long_clean_up(network):
     entered, valid = asyncio.Event(), []
-
-    async def fail():
-        raise OSError
 
     async def hold():
         async with locks.hold("x", cleanup_timeout=60) as held:
-            with suppress(ExceptionGroup):
-                async with asyncio.TaskGroup() as group:
-                    group.create_task(fail())
+            asyncio.get_running_loop().call_later(0.1, asyncio.current_task().cancel)
+            with suppress(asyncio.CancelledError):  # as a library's own timeout does, without uncancel()
+                await asyncio.Future()
             entered.set()
             try:
                 await in_finally(lambda: asyncio.sleep(50))

@@ -287,6 +287,7 @@ def test_work_that_swallows_every_cancellation_is_reported_and_does_not_spin(kin
 
     _, stats, _ = play(kind, body, "partition")
     assert stats["exclusive_overruns"] == 1
+    assert swallowed[3] - swallowed[1] < 0.001, "the first repetitions come without a pause"
     assert swallowed[12] - swallowed[1] > 2
 
 
