@@ -41,16 +41,10 @@ TWICE = (Rank(2, 0), Rank(3, 0))
         pytest.param("***", TWICE, marks=SLOW),
         ("****", in_turn(2)),
         pytest.param("*****", in_turn(2), marks=SLOW),
-        pytest.param("***", in_turn(2, 3), marks=verify),
-        pytest.param("abbb", in_turn(2, 3), marks=verify),
+        # a search with "*" includes those with "a" or "b" in its place
         pytest.param("abbb", TWICE, marks=verify),
-        pytest.param("aabb", in_turn(2, 3), marks=verify),
         pytest.param("****", in_turn(2, 3), marks=verify),
-        pytest.param("abbbb", in_turn(2, 3), marks=verify),
-        pytest.param("aabbb", in_turn(2, 3), marks=verify),
-        pytest.param("a****", in_turn(2, 3), marks=verify),
         pytest.param("*****", in_turn(2, 3), marks=verify),
-        pytest.param("abb", in_turn(2, 3, 4), marks=verify),
         pytest.param("***", in_turn(2, 3, 4), marks=verify),
         pytest.param("***", (*TWICE, Rank(4, 0)), marks=verify),
         pytest.param("abbb", (*in_turn(2, 3), Rank(4, 0)), marks=verify),
@@ -101,20 +95,18 @@ SPLITS: list[tuple[type[Instance], str, tuple[Rank, ...]]] = [
         "PromiseCountedTwice",
         "PromisesLower",
         (mutants.FastQuorumOneShort, "aabbb", in_turn(2)),
-    ),
+    )
+    # five members and two rounds show every one of them
+    + [
+        pytest.param(one, "abbbb", in_turn(2, 3), marks=verify)
+        for one in dict.fromkeys(row[0] for row in SPLITS)
+    ],
     ids=name,
 )
 def test_the_search_finds_planted_bugs_that_split_a_decision(
     mutant: type[Instance], pattern: str, ranks: tuple[Rank, ...]
 ) -> None:
     outcome = search(pattern, ranks, mutant, AGREEMENT)
-    assert outcome.fault is Fault.TWO_CHOSEN, f"{mutant.__name__} survived {outcome.states} states"
-
-
-@verify
-@pytest.mark.parametrize("mutant", dict.fromkeys(mutant for mutant, _, _ in SPLITS), ids=name)
-def test_five_members_and_two_rounds_show_every_planted_bug(mutant: type[Instance]) -> None:
-    outcome = search("abbbb", in_turn(2, 3), mutant, AGREEMENT)
     assert outcome.fault is Fault.TWO_CHOSEN, f"{mutant.__name__} survived {outcome.states} states"
 
 

@@ -114,16 +114,10 @@ def hold_for_all(views: Iterable[Configuration]) -> None:
         hold(view, rng)
 
 
+@pytest.mark.parametrize("count", [6, pytest.param(40, marks=pytest.mark.verify)])
 @pytest.mark.parametrize("size", slow_except(SIZES, 3, 4))
-def test_one_faulty_member_has_no_other_removed(size: int) -> None:
-    hold_for_all(address_sets(size, 6))
-
-
-@pytest.mark.verify
-@pytest.mark.parametrize("size", SIZES)
-@pytest.mark.bulk
-def test_one_faulty_member_has_no_other_removed_in_a_thousand_address_sets(size: int) -> None:
-    hold_for_all(address_sets(size, 1000))
+def test_one_faulty_member_has_no_other_removed(size: int, count: int) -> None:
+    hold_for_all(address_sets(size, count))
 
 
 @pytest.mark.parametrize("size", slow_for(SIZES, 11))

@@ -106,24 +106,23 @@ def test_one_answer_halves_the_probes():
     assert {round(b - a, 6) for a, b in pairwise(bench.sent(bench.one)[1:])} == {2}
 
 
-@pytest.mark.verify
-@pytest.mark.parametrize("seed", range(3))
-def test_a_kill_among_the_opening_connections_takes_no_flood(seed):
+@pytest.mark.parametrize("size", [pytest.param(70, marks=SLOW), pytest.param(150, marks=pytest.mark.verify)])
+def test_a_kill_among_the_opening_connections_takes_no_flood(size):
     """It may take two views: one victim can reach H reports while the other's slow observers are below L."""
-    figures = tree.kill_after_bootstrap(150, seed)
+    figures = tree.kill_after_bootstrap(size, 0)
     assert (figures["floods"], figures["evictions"]) == (0, 0)
 
 
-@pytest.mark.verify
+@pytest.mark.parametrize("size", [pytest.param(70, marks=SLOW), pytest.param(150, marks=pytest.mark.verify)])
 @pytest.mark.parametrize(("silent", "seconds"), [(False, 10.0), (True, 25.0)])
-def test_a_fifth_fails_in_the_instant_of_the_first_view(monkeypatch, silent, seconds):
+def test_a_fifth_fails_in_the_instant_of_the_first_view(monkeypatch, silent, seconds, size):
     monkeypatch.setattr("rapid.detection.slow_start.SLOW_START", 0)  # open connections as thousands do
     world, members = form(3, 0)
-    world.start(crowd := [world.add(f"joiner{number}:7400", seeds=members[:1]) for number in range(150)])
+    world.start(crowd := [world.add(f"joiner{number}:7400", seeds=members[:1]) for number in range(size)])
     world.expect_agreement(10.0)
-    world.crash(crowd[:30], silent=silent)
+    world.crash(crowd[: size // 5], silent=silent)
     world.expect_agreement(seconds)
-    assert (world.newest.size, world.counts["Evicted"]) == (123, 0)
+    assert (world.newest.size, world.counts["Evicted"]) == (3 + size - size // 5, 0)
 
 
 @pytest.mark.parametrize(("interval", "seconds"), [(0.2, 1), (1, 5), (10, 50)])

@@ -28,7 +28,7 @@ def test_a_dead_member_goes_in_time_and_alone(cell, seconds):
     assert not any(run["evictions"] for run in runs)
 
 
-@pytest.mark.verify
-def test_a_spike_is_not_taken_for_overload_while_timers_are_punctual(monkeypatch):
+@pytest.mark.parametrize("seeds", [pytest.param(1, marks=SLOW), pytest.param(5, marks=pytest.mark.verify)])
+def test_a_spike_is_not_taken_for_overload_while_timers_are_punctual(monkeypatch, seeds):
     monkeypatch.setattr("tests.virtual.availability.grid.delay_timers", lambda *_: None)
-    assert median(STORIES["silent/spike/50"](seed)["stayed"] for seed in range(5)) <= 9.5
+    assert median(STORIES["silent/spike/50"](seed)["stayed"] for seed in range(seeds)) <= 9.5

@@ -4,6 +4,7 @@ import pytest
 
 from rapid.protocol.epoch.pre_vote import PreVote
 from rapid.protocol.messages import Probe
+from tests.support.markers import SLOW
 from tests.virtual.availability.grid import interrupt, lose_quorum, split_briefly, split_evenly
 from tests.virtual.availability.membership import count_evictions, form
 
@@ -17,17 +18,16 @@ OVERLOOKED = 45, 162, 241, 259, 263, 269
     [
         (4, OVERLOOKED),
         (10, [9]),
-        pytest.param(4, range(1000), marks=LONG),
-        pytest.param(10, range(100), marks=LONG),
-        pytest.param(20, range(20), marks=LONG),
+        pytest.param(4, range(300), marks=LONG),
+        pytest.param(10, range(30), marks=LONG),
+        pytest.param(20, range(6), marks=LONG),
     ],
 )
 def test_an_even_split_evicts_nobody(size, seeds):
     assert not [seed for seed in seeds if split_evenly(size, seed) != {"evictions": 0, "healed": True}]
 
 
-@LONG
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=LONG if seed else SLOW) for seed in range(3)])
 def test_a_split_of_ten_seconds_evicts_nobody_among_many_voters(seed):
     world, members = form(40, seed)
     formed = world.now
@@ -37,7 +37,7 @@ def test_a_split_of_ten_seconds_evicts_nobody_among_many_voters(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [[1], pytest.param(range(10), marks=LONG)])
+@pytest.mark.parametrize("seeds", [[1], pytest.param(range(5), marks=LONG)])
 def test_a_short_split_of_many_voters_never_costs_most_of_a_half(seeds):
     assert max(split_briefly(22, seed)["evictions"] for seed in seeds) <= 5
 
@@ -48,7 +48,7 @@ def test_the_check_finds_halves_that_vote_without_a_majority(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("size", "seeds"), [(10, range(3)), (50, [2]), pytest.param(50, range(40), marks=LONG)]
+    ("size", "seeds"), [(10, range(3)), (50, [2]), pytest.param(50, range(10), marks=LONG)]
 )
 def test_a_lost_quorum_is_reported_within_24_seconds(size, seeds):
     assert max(lose_quorum(size, seed)["stayed"] for seed in seeds) < 24

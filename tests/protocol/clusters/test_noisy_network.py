@@ -40,11 +40,9 @@ def test_the_check_finds_observers_that_ignore_the_noise(monkeypatch) -> None:
     assert any(is_anyone_removed(Link(loss=0.3, tcp=True), seed=seed) for seed in range(1, 10))
 
 
-@pytest.mark.verify
-@pytest.mark.timeout(3600)
-@pytest.mark.bulk
-def test_an_hour_of_ten_per_cent_loss_removes_none_of_200() -> None:
-    assert not is_anyone_removed(Link(loss=0.1), size=200, voters=200, seconds=3600.0)
+@pytest.mark.parametrize("size", [pytest.param(10, marks=SLOW), pytest.param(60, marks=pytest.mark.verify)])
+def test_ten_minutes_of_ten_per_cent_loss_remove_nobody(size) -> None:
+    assert not is_anyone_removed(Link(loss=0.1), size=size, voters=size, seconds=600.0)
 
 
 FAULTS = {

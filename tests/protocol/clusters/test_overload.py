@@ -11,6 +11,7 @@ from rapid.protocol.lease import keeper
 from rapid.protocol.messages import GossipBatch, Probe
 from rapid.protocol.outputs import Installed
 from rapid.simulation import Processors, World
+from tests.support.markers import SLOW
 
 
 def cluster(size, voters=3, seed=1):
@@ -95,26 +96,26 @@ def test_a_new_view_queues_about_one_message_per_member_at_the_keeper() -> None:
     assert all(world.agreed() and not world.stats()["Evicted"] for world in worlds)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_the_check_finds_a_keeper_that_queries_all_at_once(monkeypatch) -> None:
     monkeypatch.setattr(keeper, "WINDOW", 10**6)
     assert median(crash_among_lease_holders(seed)[0] for seed in (1, 2, 3)) >= 150
 
 
-@pytest.mark.verify
-def test_200_members_on_two_slow_cores_remove_ten_and_keep_their_quorum() -> None:
+@pytest.mark.parametrize("size", [pytest.param(60, marks=SLOW), pytest.param(200, marks=pytest.mark.verify)])
+def test_members_on_two_slow_cores_remove_a_twentieth_and_keep_their_quorum(size) -> None:
     def costs(factor):
         measured = Processors.measured(cores=2)
         names = ("received", "sent", "connected", "accepted", "failed", "view", "view_member")
         return replace(measured, **{name: factor * getattr(measured, name) for name in names})
 
     world = World(2, processors=costs(0.2), trace_limit=0)
-    members = world.add_members(5) + world.add_members(195, votes=False)
+    members = world.add_members(5) + world.add_members(size - 5, votes=False)
     world.start()
     world.expect_agreement(60.0)
     world.run(8.0)
-    world.set_processors(costs(3))
+    world.set_processors(costs(600 / size))
     world.run(10.0)
-    world.crash(members[-10:])
+    world.crash(members[-size // 20 :])
     world.expect_agreement(25.0)
     assert not world.stats()["QuorumLost"]

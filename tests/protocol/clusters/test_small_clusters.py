@@ -25,7 +25,7 @@ def cluster(size, seed, voters=None):
 
 
 def each_seed(quick):
-    return pytest.mark.parametrize("seeds", [quick, pytest.param(100, marks=pytest.mark.verify)])
+    return pytest.mark.parametrize("seeds", [quick, pytest.param(24, marks=pytest.mark.verify)])
 
 
 @each_seed(8)

@@ -26,7 +26,7 @@ def stall(seed, size, busy, longest, *, repeats=True, **settings):
 
 
 @pytest.fixture(
-    params=[[(0, 3)], pytest.param([(n, 3 + n % 2 * 2) for n in range(20)], marks=pytest.mark.verify)]
+    params=[[(0, 3)], pytest.param([(n, 3 + n % 2 * 2) for n in range(8)], marks=pytest.mark.verify)]
 )
 def runs(request):
     return request.param

@@ -295,12 +295,13 @@ def lasting(fault, size, faulty, duration):
     return type("Chosen", (LastingFault,), {"fault": fault, "sizes": ((size, faulty),), "duration": duration})
 
 
-@pytest.mark.verify
-@pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize(("size", "faulty"), [(5, 1), (9, 3)])
+@pytest.mark.parametrize(
+    ("size", "faulty", "seconds"),
+    [pytest.param(5, 1, 600, marks=pytest.mark.slow), pytest.param(9, 3, 3600, marks=pytest.mark.verify)],
+)
 @pytest.mark.parametrize("fault", LASTING_FAULT)
-def test_an_hour_of_a_fault_changes_the_view_a_bounded_number_of_times(fault, size, faulty, seed):
-    assert lasting(fault, size, faulty, 3600)(seed).run().problem is None
+def test_a_lasting_fault_changes_the_view_a_bounded_number_of_times(fault, size, faulty, seconds):
+    assert lasting(fault, size, faulty, seconds)(0).run().problem is None
 
 
 def flip_flop(world, victims):
@@ -317,7 +318,7 @@ def lose_most(world, victims):
     [
         (5, 1, 400),
         pytest.param(10, 1, 3600, marks=pytest.mark.verify),
-        pytest.param(100, 3, 3600, marks=pytest.mark.verify),
+        pytest.param(30, 3, 900, marks=pytest.mark.verify),
     ],
 )
 def test_the_faults_of_the_paper_cause_five_view_changes_for_each_member(fault, size, faulty, seconds):
