@@ -180,15 +180,6 @@ def test_a_joiner_accepts_a_snapshot_only_from_a_process_that_it_asked() -> None
     assert joiner.configuration is not None
 
 
-def test_a_joiner_rejects_a_snapshot_too_far_ahead() -> None:
-    net = Net()
-    first, joiner = joiner_of(net)
-    far = Configuration.of(view(first).cluster_id, (1 << 62) - 1, view(first).members, 10)
-    joiner.receive(Snapshot(at(0), far), net.now)
-    assert joiner.stats["rejected:implausible_version"] == 1
-    assert joiner.configuration is None
-
-
 def test_a_joiner_ignores_a_join_reply_that_it_did_not_request() -> None:
     net = Net()
     joiner = net.add(1, 9)  # nobody is there

@@ -206,3 +206,21 @@ def test_each_change_of_the_network_is_reported_once_and_degradations_are_counte
         context.report_network(now)
     assert context.outbox.drain() == [Notify(NetworkQuality(True)), Notify(NetworkQuality(False))]
     assert context.stats["network_degradations"] == 1
+
+
+@pytest.mark.parametrize("case", ["returns", "wanted it", "only voter", "other process", "pending update"])
+def test_a_promoted_member_returns_its_vote_once_another_member_votes(case: str) -> None:
+    identity = context_of(votes=case == "wanted it").identity
+    identity.start_with({"zone": "b"})
+    assert (
+        identity.member
+        == identity.arguments
+        == identity.preferred
+        == replace(identity.member, metadata={"zone": "b"})
+    )
+    identity.become(promoted := replace(identity.member, votes=True))
+    identity.want(pending := replace(promoted, metadata={}) if case == "pending update" else None)
+    me = replace(promoted, node_id=OTHER) if case == "other process" else promoted
+    other = replace(FIVE.member(at(1)), votes=case != "only voter")
+    identity.return_vote(Configuration.of(HERE, 7, [me, other], LAN.k))
+    assert identity.wanted == (replace(promoted, votes=False) if case == "returns" else pending)

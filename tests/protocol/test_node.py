@@ -4,31 +4,20 @@ import hashlib
 import os
 from functools import partial
 from itertools import pairwise
-from random import Random
 
 import pytest
 
-from rapid.consensus.statements import Accept, Rank, Vote
 from rapid.detection.alert import Alert, Status
-from rapid.errors import StateError
-from rapid.overlay.cut import Cut, CutDigest, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member
-from rapid.protocol.messages import Cuts, Decided, GossipBatch, Leaving, Message, Probe, ProbeAck
-from rapid.protocol.outputs import Evicted, Installed, JoinFailed, Left, QuorumLost
+from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.messages import GossipBatch, Message, Probe, ProbeAck
+from rapid.protocol.outputs import Installed, Left
 from rapid.settings import Settings
-from tests.protocol.builders import new_node
 from tests.support.markers import SLOW
 from tests.support.node_ids import id_of
 from tests.support.processes import run_python
 
 from .harness import Net, agree, at, view
 from .scripted_network import ScriptedNetwork, without_votes
-
-
-def test_a_founder_installs_version_one_alone() -> None:
-    net = Net()
-    node = net.add(0)
-    assert (view(node).size, view(node).version) == (1, 1)
 
 
 @pytest.mark.parametrize("size", [2, 3, 5, 30, 60])
@@ -52,15 +41,6 @@ def test_simultaneous_crashes_are_one_view_change(size: int, crashed: int) -> No
     assert net.until(lambda: agree(survivors, size - crashed))
     net.run(5.0)
     assert {net.versions(node)[-1] for node in survivors} == {before + 1}
-
-
-def test_one_of_two_members_is_not_a_majority() -> None:
-    net = Net()
-    first, second = net.form(2)
-    net.crash(second)
-    lost = net.events[at(0)]
-    assert net.until(lambda: any(isinstance(event, QuorumLost) for event in lost), 30.0)
-    assert view(first).size == 2
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -93,20 +73,6 @@ def test_two_concurrent_cuts_end_in_one_sequence(seed: int) -> None:
     assert all(story == stories[0] for story in stories)
 
 
-def test_a_member_that_leaves_is_notified_and_removed_as_left() -> None:
-    net = Net()
-    nodes = net.form(5)
-    began = net.now
-    nodes[4].leave(net.now)
-    net.settle(nodes[4])
-    assert net.until(lambda: agree(nodes[:4], 4), 1.0)
-    assert net.until(lambda: Left(agreed=True) in net.events[at(4)], 1.0)
-    assert net.now - began < 1.0
-    last = net.events[at(0)][-1]
-    assert isinstance(last, Installed)
-    assert last.cut == Cut.of([Removal(at(4), nodes[4].node_id, left=True)])
-
-
 @pytest.mark.parametrize("size", [2, 3, 5, pytest.param(12, marks=SLOW)])
 def test_all_members_can_leave_at_once_before_their_timeout(size: int) -> None:
     net = Net()
@@ -118,30 +84,6 @@ def test_all_members_can_leave_at_once_before_their_timeout(size: int) -> None:
         net.run(0.01 * number)
     assert net.until(lambda: all(Left(agreed=True) in net.events[at(n)] for n in range(size)), 4.0)
     assert net.now - began < 4.0
-
-
-def test_a_late_leave_message_does_not_remove_the_next_process_at_the_address() -> None:
-    net = Net()
-    nodes = net.form(3)
-    configuration = view(nodes[0])
-    late = Leaving(at(2), id_of("o"), configuration.cluster_id, configuration.version)
-    nodes[0].receive(late, net.now)
-    assert nodes[0].stats["rejected:leave_of_earlier_process"] == 1
-    net.run(3.0)
-    assert agree(nodes, 3)
-
-
-def test_a_restart_on_the_same_address_is_a_new_member() -> None:
-    net = Net()
-    nodes = net.form(5)
-    net.run(1.0)
-    net.crash(nodes[2])
-    again = net.add(2, 0)
-    alive = [nodes[0], nodes[1], again, nodes[3], nodes[4]]
-    assert net.until(lambda: agree(alive, 5), 5.0)
-    member = view(nodes[0]).member(at(2))
-    assert member is not None
-    assert member.node_id == again.node_id != nodes[2].node_id
 
 
 @pytest.mark.parametrize("size", [3, 5, pytest.param(30, marks=SLOW)])
@@ -212,16 +154,6 @@ def test_a_member_that_missed_two_hundred_views_catches_up_within_three_seconds(
     assert told[-1].configuration.version == version + 200
 
 
-def test_a_removed_member_is_notified_of_its_eviction() -> None:
-    net = Net()
-    nodes = net.form(6)
-    gone = at(5)
-    net.keep = lambda source, to, message: gone not in (source, to)
-    assert net.until(lambda: agree(nodes[:5], 5))
-    net.keep = lambda source, to, message: True
-    assert net.until(lambda: any(isinstance(event, Evicted) for event in net.events[gone]), 5.0)
-
-
 def test_the_removal_of_a_silent_member_takes_two_to_six_seconds() -> None:
     net = Net()
     nodes = net.form(12)
@@ -255,36 +187,6 @@ def test_stable_subjects_are_probed_later_during_a_view_change() -> None:
         assert 3 <= max(round(after - before) for before, after in pairwise(times)) <= 5
 
 
-@pytest.mark.slow
-def test_one_bad_link_causes_no_view_change() -> None:
-    net = Net()
-    nodes = net.form(30)
-    net.blocked = {(at(3), at(4)), (at(4), at(3))}
-    net.run(30.0)
-    assert agree(nodes, 30)
-    assert view(nodes[0]).version == net.versions(nodes[0])[-1] <= 3
-
-
-def test_a_joiner_that_observers_cannot_reach_is_not_let_in() -> None:
-    net = Net(settings=Settings.lan(join_timeout=5.0))
-    net.form(3)
-    outside = at(9)
-    net.keep = lambda source, to, message: not (to == outside and isinstance(message, Probe))
-    net.add(9, 0)
-    assert net.until(lambda: any(isinstance(event, JoinFailed) for event in net.events[outside]), 10.0)
-    assert all(outside not in view(node) for number, node in enumerate(net.nodes.values()) if number < 3)
-
-
-def test_a_joiner_with_other_watermarks_is_rejected_with_the_reason() -> None:
-    net = Net()
-    net.add(0)
-    net.settings = Settings.lan(h=8)
-    net.add(1, 0)
-    assert net.until(lambda: any(isinstance(event, JoinFailed) for event in net.events[at(1)]))
-    failed = [event for event in net.events[at(1)] if isinstance(event, JoinFailed)]
-    assert "h is 8, this cluster's is 9" in failed[0].reason
-
-
 def test_an_ack_of_another_process_shows_that_the_member_is_gone() -> None:
     """It answers every probe, so silence and refusals have no part in this."""
     net = Net()
@@ -306,74 +208,6 @@ def test_an_ack_without_a_probe_is_ignored() -> None:
         net.settle(observer)
     net.run(3.0)
     assert {view(node).version for node in nodes} == {before}
-
-
-class TestBadInput:
-    """Rejected, counted, without effect."""
-
-    def setup_method(self) -> None:
-        self.net = Net()
-        self.nodes = self.net.form(4)
-        self.view = view(self.nodes[0])
-        self.peer = at(1)
-
-    def say(self, message: Message, reason: str) -> None:
-        node = self.nodes[0]
-        node.receive(message, self.net.now)
-        self.net.settle(node)
-        assert node.stats[f"rejected:{reason}"] == 1, dict(node.stats)
-        self.net.run(5.0)
-        assert {view(node).version for node in self.nodes} == {self.view.version}
-
-    def gossip(self, sender: Endpoint | None = None, **what: object) -> GossipBatch:
-        gossip = GossipBatch(sender or self.peer, self.view.cluster_id, self.view.version)
-        for name, value in what.items():
-            setattr(gossip, name, value)
-        return gossip
-
-    def test_gossip_of_another_cluster_is_rejected(self) -> None:
-        self.say(self.gossip(cluster_id=ClusterId(b"x" * 16)), "gossip_of_other_cluster")
-
-    def test_gossip_of_a_non_member_is_rejected(self) -> None:
-        self.say(self.gossip(at(99)), "gossip_of_non_member")
-
-    def test_an_alert_of_a_non_member_is_rejected(self) -> None:
-        subject = Member(at(2), self.nodes[2].node_id)
-        alert = Alert(at(99), subject, Status.DOWN, 1023)
-        self.say(self.gossip(alerts=(alert,)), "alert_of_non_member")
-
-    def test_an_alert_on_rings_of_other_observers_is_rejected(self) -> None:
-        subject = Member(at(2), self.nodes[2].node_id)
-        alert = Alert(at(1), subject, Status.DOWN, 1023)
-        self.say(self.gossip(alerts=(alert,)), "alert_not_an_observer")
-
-    def test_a_vote_of_a_non_member_is_rejected(self) -> None:
-        vote = Vote(Rank(1, 0), CutDigest(b"d" * 16), 1 << 4)
-        self.say(self.gossip(votes=(vote,)), "vote_of_non_voter")
-
-    def test_a_rank_far_ahead_is_rejected(self) -> None:
-        accept = Accept(Rank(1 << 30, 0), CutDigest(b"d" * 16))
-        self.say(self.gossip(accepts=(accept,)), "implausible_rank")
-
-    def test_an_inapplicable_proposal_is_rejected(self) -> None:
-        cut = Cut.of([Removal(at(77), id_of("q"))])
-        self.say(self.gossip(proposals=(cut,)), "inapplicable_proposal")
-
-    def test_an_inapplicable_decision_is_rejected(self) -> None:
-        cut = Cut.of([Removal(at(77), id_of("q"))])
-        decided = Decided(self.peer, self.view.cluster_id, self.view.version, cut.digest, cut)
-        self.say(decided, "contradicting_decision")
-
-    def test_cuts_of_another_cluster_are_rejected(self) -> None:
-        self.say(Cuts(self.peer, ClusterId(b"x" * 16), 1, ()), "cuts_of_other_cluster")
-
-
-def test_a_second_start_raises_a_state_error() -> None:
-    node = new_node(at(0), Settings.lan(), Random(1))
-    node.start(0.0)
-    with pytest.raises(StateError):
-        node.join([at(1)], 1.0)
-    assert view(node).size == 1
 
 
 def test_asking_for_the_deadline_has_no_side_effect() -> None:

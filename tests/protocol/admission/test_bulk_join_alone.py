@@ -7,12 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.bulk_join import AT_ONCE, BulkJoin
 from rapid.protocol.admission.cohort import FANOUT
 from rapid.protocol.admission.joiner_probes import JoinerProbes
+from rapid.protocol.epoch.alert_batch import AlertBatch
 from rapid.protocol.epoch.crowd import CROWD
 from rapid.protocol.messages import Joiners, JoinReply, JoinStatus, ObserveRequest, Probe, Snapshot
 from rapid.protocol.outputs import Reply, Send
@@ -28,9 +30,9 @@ MANY = CROWD + 1
 
 
 class Process:
-    def __init__(self, *others, crowd=0, **options):
+    def __init__(self, *others, crowd=0, settings=None, **options):
         """With ``others`` it is a member; ``FIRST`` is the collector if it is among them."""
-        self.context = new_context(ME, Settings.lan(), Random(1), {}, **options)
+        self.context = new_context(ME, settings or Settings.lan(), Random(1), {}, **options)
         self.stats, self.replayed, self.admitted = self.context.stats, [], []
         self.probes = JoinerProbes(self.context.settings)
         self.bulk = BulkJoin(self.context, lambda *arguments: self.replayed.append(arguments), self.probes)
@@ -405,3 +407,42 @@ def test_no_joiner_is_absorbed_without_a_crowd_or_from_an_older_release(crowd, m
     assert not process.bulk.absorb(member, 1.1)
     process.run(2.0)
     assert process.sent(Joiners) == []
+
+
+@pytest.mark.parametrize("crowd", [0, MANY])
+def test_unsent_reports_of_joiners_move_to_a_crowd(crowd):
+    process = Process(LAST, crowd=crowd)
+    process.epoch.batch = batch = AlertBatch(Settings.lan())
+    alerts = [Alert(ME, joiner(98), Status.UPDATED, 1), Alert(ME, joiner(99), Status.UP, 1)]
+    for alert in alerts:
+        batch.add(alert, 1.0)
+    process.bulk.absorb_reports(1.1)
+    process.run()
+    assert batch.take() == (alerts[:1] if crowd else alerts)
+    assert [joiners for joiners, _ in process.admitted] == [[joiner(99)]] * bool(crowd)
+
+
+@pytest.mark.parametrize(
+    ("version", "seeds", "asked", "due"),
+    [
+        (1, [], [], 1.02),
+        (1, [0], [], 1.02),
+        (1, [0, 1], [], 1.3),
+        (2, [0, 1], [], 1.02),
+        (2, [], [1], 1.3),
+        (1, [0], [0], 1.02),
+        (1, [0], [1], 2.5),
+        (2, [0], [1], 1.3),
+        (1, [], [1], 1.3),
+    ],
+)
+def test_a_founder_waits_for_its_seeds_and_after_a_non_seed_for_the_retries_of_others(
+    version, seeds, asked, due
+):
+    process = Process(settings=Settings(join_backoff=1.2))
+    process.context.set_seeds([ME, *(joiner(number).endpoint for number in seeds)])
+    for number in asked:
+        process.bulk.on_asked(request(number), None, 0.7)
+    process.enter(Configuration.of(CLUSTER, version, [process.context.member], 10), now=1.0)
+    process.bulk.batch(joiner(0), 1.0)
+    assert process.bulk.due == pytest.approx(due, abs=0.005)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.levels import explain_outdated
@@ -464,3 +465,32 @@ def test_a_voter_reports_the_return_to_a_seat_on_all_rings() -> None:
     observer.observe(seat)
     observer.answers(seat)
     assert [(alert.subject, alert.rings) for alert in observer.reported()] == [(seat, (1 << LAN.k) - 1)]
+
+
+def test_an_observer_without_descriptors_asks_the_others_to_report_on_its_rings() -> None:
+    observer = Observer(5)
+    observer.observe(joiner := observer.joiner())
+    assert observer.said() == []
+    observer.handler.on_exhausted(joiner.endpoint)
+    observer.handler.wake(observer.handler.due)
+    others = dict.fromkeys(one for one in observer.view.subjects(joiner.endpoint) if one != at(0))
+    request = ObserveRequest(at(0), joiner, CLUSTER, 5, delegates=True)
+    assert observer.said() == [(one, request) for one in others]
+
+
+@pytest.mark.parametrize("case", ["reached", "not reached", "unknown", "for a later view", "no observer"])
+def test_an_observer_reports_for_another_only_a_joiner_that_it_has_reached(case: str) -> None:
+    observer = Observer(20)
+    joiner = observer.joiner()
+    rings = observer.view.subjects(joiner.endpoint)
+    sender = next(one for one in map(at, range(1, 20)) if (one in rings) is (case != "no observer"))
+    if case != "unknown":
+        observer.observe(joiner, version=5 + (case == "for a later view"))
+    if case != "not reached":
+        observer.answers(joiner)
+    observer.reported()
+    for _ in range(2):
+        observer.observe(joiner, sender=sender, delegates=True)
+    alerts = [Alert(sender, joiner, Status.UP, ring_bits(rings, sender))] * 2 * (case == "reached")
+    assert observer.reported() == alerts
+    assert observer.context.stats["joiner_reports_delegated"] == len(alerts)

@@ -1,7 +1,6 @@
 """Limits on the joiners that a member observes or accepts reports of, and that these suffice."""
 
 from collections import Counter
-from collections.abc import Sequence
 from functools import partial
 from heapq import heappop
 from itertools import count
@@ -18,14 +17,12 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.admission import join_handler, join_relay, joiner_probes
-from rapid.protocol.admission.join_relay import JoinRelay, RelayedJoiner
-from rapid.protocol.admission.joiner_probes import JoinerProbes, ProbeJoiner, Step, Unreachable, Verified
 from rapid.protocol.epoch import epoch
 from rapid.protocol.messages import ObserveRequest
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import Send
-from rapid.settings import Settings
 from rapid.simulation import World
+from tests.protocol.admission.test_joiner_probes import Door
 from tests.protocol.fakes import CLUSTER, epoch_of, named, say, up
 from tests.protocol.harness import Net, agree, at, view
 from tests.support.node_ids import id_of
@@ -95,60 +92,18 @@ def test_reports_of_ten_thousand_joiners_at_once_are_accepted() -> None:
     assert len(cut.joined) == 10_000
 
 
-class Door:
-    """An admission, and what it has done."""
-
-    def __init__(self, room: int = joiner_probes.ROOM) -> None:
-        self.probed: list[Member] = []
-        self.reached: list[Member] = []
-        self.gone: list[Member] = []
-        self.admission = JoinerProbes(Settings.lan(), room=room)
-
-    def follow(self, steps: Sequence[Step]) -> None:
-        """Take note of what an input has led to."""
-        for step in steps:
-            match step:
-                case ProbeJoiner(member):
-                    self.probed.append(member)
-                case Verified(joiner):
-                    self.reached.append(joiner.member)
-                case Unreachable(joiner):
-                    self.gone.append(joiner.member)
-
-    def wake(self, now: float) -> None:
-        self.follow(self.admission.wake(now))
-
-    def knock(self, member: Member, now: float) -> bool:
-        steps = self.admission.admit(member, 1, None, now)
-        self.follow(steps or ())
-        self.wake(now)
-        return steps is not None
-
-
-def test_joiners_are_observed_up_to_a_memory_limit() -> None:
-    door = Door(room=3 * memory_size.JOINER)
-    joiners = [named(n) for n in range(5)]
-    assert [door.knock(joiner, 0.0) for joiner in joiners] == [True, True, True, False, False]
-    assert door.probed == joiners[:3]
-    assert door.knock(joiners[0], 0.0), "who is observed may ask again"
-    for _ in range(joiner_probes.ATTEMPTS):
-        door.wake(door.admission.due)
-    assert door.gone == joiners[:3]
-    assert door.knock(joiners[4], 9.0), "those who do not answer make room"
-
-
 def test_a_new_epoch_starts_with_the_whole_memory_limit() -> None:
     door = Door(room=2 * memory_size.JOINER)
-    assert [door.knock(named(n), 0.0) for n in range(3)] == [True, True, False]
+    assert [door.admit(named(n), 0.0) for n in range(3)] == [True, True, False]
     door.admission.take(inf, 0.0)
-    assert [door.knock(named(n), 0.0) for n in range(3)] == [True, True, False]
+    assert [door.admit(named(n), 0.0) for n in range(3)] == [True, True, False]
 
 
 def test_many_processes_at_one_address_cause_few_probes() -> None:
     door = Door()
     processes = [Member(at(9), id_of(number)) for number in range(1000)]
     for life in processes:
-        assert door.knock(life, 0.0)
+        assert door.admit(life, 0.0)
     assert (len(door.admission), door.probed) == (1, processes[:1])
     assert len(door.admission._heap) == 1
     door.wake(door.admission.due)
@@ -156,15 +111,15 @@ def test_many_processes_at_one_address_cause_few_probes() -> None:
     door.follow(door.admission.on_answered(at(9), processes[0].node_id, 0.0))
     assert not door.reached
     door.follow(door.admission.on_answered(at(9), processes[-1].node_id, 0.0))
-    assert door.reached == [processes[-1]]
+    assert [member for member, *_ in door.reached] == processes[-1:]
 
 
 def test_a_joiner_with_more_metadata_replaces_an_earlier_one_only_within_the_limit() -> None:
     door = Door(room=2 * memory_size.JOINER)
-    assert door.knock(named(1), 0.0)
+    assert door.admit(named(1), 0.0)
     grown = Member(named(1).endpoint, id_of("g"), {"role": "x" * 4096})
-    assert not door.knock(grown, 0.0)
-    assert door.knock(Member(named(1).endpoint, id_of("g"), {"role": "x"}), 0.0)
+    assert not door.admit(grown, 0.0)
+    assert door.admit(Member(named(1).endpoint, id_of("g"), {"role": "x"}), 0.0)
 
 
 def test_ten_thousand_joiners_are_observed_in_time_that_grows_with_their_number(
@@ -175,10 +130,10 @@ def test_ten_thousand_joiners_are_observed_in_time_that_grows_with_their_number(
     door = Door()
     joiners = [named(n, zone=f"zone-{n % 5}") for n in range(10_000)]
     for number, joiner in enumerate(joiners):
-        assert door.knock(joiner, number * 1e-6)
+        assert door.admit(joiner, number * 1e-6)
     for joiner in joiners:
         door.follow(door.admission.on_answered(joiner.endpoint, joiner.node_id, 0.1))
-    assert door.reached == joiners
+    assert [member for member, *_ in door.reached] == joiners
     assert next(pops) <= 10_000
 
 
@@ -236,42 +191,10 @@ def test_invented_joiners_that_block_the_cluster_expire() -> None:
     assert all(at(5) not in view(node) for node in nodes[:5])
 
 
-def test_joiners_are_probed_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(joiner_probes, "PROBED", 3)
-    door = Door()
-    joiners = [named(n) for n in range(8)]
-    for joiner in joiners:
-        assert door.knock(joiner, 0.0)
-    assert door.probed == joiners[:3]
-    assert door.admission.expects_more
-    door.follow(door.admission.on_answered(joiners[1].endpoint, joiners[1].node_id, 0.1))
-    door.wake(0.1)
-    assert door.probed == joiners[:4]
-    while door.admission.due < inf:
-        door.wake(door.admission.due)
-    assert set(door.probed) == set(joiners)
-    assert len(door.gone) == 7
-    assert not door.admission.expects_more
-    assert len(door.admission) == 1
-
-
-def test_a_joiner_that_answers_before_its_turn_is_let_in(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(joiner_probes, "PROBED", 1)
-    door = Door()
-    for number in range(2):
-        door.knock(named(number), 0.0)
-    door.follow(door.admission.on_answered(named(1).endpoint, named(1).node_id, 0.1))
-    assert door.reached == [named(1)]
-    door.follow(door.admission.on_answered(named(0).endpoint, named(0).node_id, 0.1))
-    while door.admission.due < inf:
-        door.wake(door.admission.due)
-    assert door.probed == [named(0)]
-
-
 def test_joiners_that_asked_for_the_new_epoch_are_probed_first_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(joiner_probes, "PROBED", 1)
     door = Door()
-    door.knock(named(0), 0.0)
+    door.admit(named(0), 0.0)
     door.admission.admit(named(1), 2, None, 0.0)
     door.admission.take(2, 0.5)
     door.wake(0.5)
@@ -345,14 +268,6 @@ def test_a_request_relayed_by_a_new_member_counts_once_that_member_is_in_the_vie
     assert net.until(lambda: view(node).version == view(nodes[1]).version)
     assert not node._parts.join_handler._early_requests
     assert node.stats["rejected:observe_request_for_other_process"] == 0
-
-
-def test_a_member_relays_a_limited_number_of_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(join_relay, "RELAYS", 5)
-    sponsors = JoinRelay()
-    relayed_joiners = [RelayedJoiner(named(n), 1, None) for n in range(8)]
-    assert [sponsors.add(relayed, 0.0) for relayed in relayed_joiners] == [True] * 5 + [False] * 3
-    assert [sponsors.add(relayed, 1.0) for relayed in relayed_joiners] == [True] * 5 + [False] * 3
 
 
 def test_so_many_joiners_are_relayed_in_a_while(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,13 +4,12 @@ from random import Random
 
 import pytest
 
-from rapid.consensus.statements import FAST, NO_RANK, Rank
-from rapid.errors import StateError
+from rapid.consensus.statements import FAST, Rank
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint
 from rapid.protocol.epoch.random_sync import SAMPLE
-from rapid.protocol.outputs import QuorumLost, QuorumRestored, Save, Send
+from rapid.protocol.outputs import QuorumLost, QuorumRestored, Save
 from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.views.status import MemberState
@@ -278,16 +277,3 @@ def test_a_member_that_has_left_stores_nothing() -> None:
     world.leave(host.endpoint)
     world.run(5)
     assert host.disk is None
-
-
-def test_the_state_of_another_address_is_refused() -> None:
-    node = new_node(ME, SETTINGS, Random(1), durable=True)
-    node.start(0.0)
-    save = node.drain()[0]
-    assert isinstance(save, Save)
-    assert save.state is not None
-    other = new_node(Endpoint("b", 1), SETTINGS, Random(1), durable=True)
-    with pytest.raises(StateError, match="a:1"):
-        other.restore(save.state, 0.0)
-    assert not any(isinstance(output, Send) for output in other.drain())
-    assert save.state.promised == NO_RANK

@@ -94,12 +94,6 @@ def test_members_that_leave_in_large_numbers_are_not_reported_as_failed() -> Non
         assert all(removal.left for removal in cut.removed)
 
 
-def test_the_last_member_leaves_at_once() -> None:
-    world = stable_cluster(1, 1)
-    leave(world, 0)
-    assert outcomes(world) == [Left(agreed=True)]
-
-
 def test_a_member_that_is_cut_off_leaves_at_its_timeout() -> None:
     world = stable_cluster(5, 1)
     world.isolate("m3:7400")

@@ -152,3 +152,20 @@ def test_a_new_seat_counts_as_a_silent_voter():
     assert departures.wake(2.0) == [other.endpoint, failed.endpoint]
     departures.on_heard(other.endpoint)
     assert departures.permit(cut, 2.0)
+
+
+@pytest.mark.parametrize(("leavers", "unheard"), [(1, 1), (2, 0)])
+def test_among_many_voters_the_answers_of_nearly_all_subjects_are_enough(leavers, unheard):
+    view = Configuration.of(HERE, 7, [*map(named, range(40))], LAN.k)
+    departures = Departures(view, me := named(0).endpoint, LAN)
+    departures.on_requested()
+    subjects = [*dict.fromkeys(view.subjects(me))]
+    gone = [subjects.pop(), *(one for one in view.voters if one not in (me, *view.subjects(me)))][:leavers]
+    cut = Cut.of(Removal(one, view.member(one).node_id, left=True) for one in gone)
+    assert not departures.permit(cut, 1.0)
+    assert departures.wake(1.0) == subjects
+    assert len(departures.wake(departures.due)) == 39 - leavers, "then it asks all"
+    for subject in subjects[unheard:]:
+        assert not departures.permit(cut, 1.0)
+        departures.on_heard(subject)
+    assert departures.permit(cut, 1.0)

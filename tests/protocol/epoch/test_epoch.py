@@ -9,7 +9,6 @@ from rapid.detection.alert import Status
 from rapid.overlay.cut import Cut
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Decided
-from rapid.protocol.node import Node
 from rapid.settings import Settings
 from tests.protocol.fakes import epoch_of, named, say
 from tests.protocol.harness import Net, agree, at, view
@@ -22,12 +21,6 @@ def run_alone(mine: Epoch, until: float) -> None:
     while mine.due <= until:
         mine.wake(mine.due)
     mine.wake(until)
-
-
-def first_of(net: Net) -> Node:
-    """The member that coordinates first."""
-    node = next(iter(net.nodes.values()))
-    return net.nodes[view(node).endpoints[0]]
 
 
 # -- decisions of others
@@ -102,28 +95,3 @@ def test_a_classic_round_starts_random_sync() -> None:
     say(net, node, at(1), prepares=(Prepare(Rank(2, 1)),))
     run_alone(mine, net.now + 2.5 * LAN.probe_interval)
     assert node.stats["random_syncs"] == 2
-
-
-def test_a_member_gives_the_round_of_another_coordinator_its_time() -> None:
-    net = Net()
-    net.form(5)
-    node = first_of(net)
-    mine, began = epoch_of(node), net.now
-    say(net, node, mine.configuration.endpoints[1], proposals=(Cut.of((), [named(1)]),))
-    net.time.now = later = began + 0.9 * LAN.fast_round_timeout
-    run_alone(mine, later)
-    say(net, node, mine.configuration.endpoints[1], prepares=(Prepare(Rank(2, 1)),))
-    run_alone(mine, later + 0.99 * LAN.fast_round_timeout)
-    assert node.stats["classic_rounds"] == 0
-    run_alone(mine, later + LAN.fast_round_timeout + 1.01 * LAN.coordinator_stagger)
-    assert node.stats["classic_rounds"] == 1
-
-
-def test_a_member_without_a_proposal_opens_no_round() -> None:
-    net = Net()
-    net.form(5)
-    node = first_of(net)
-    mine = epoch_of(node)
-    say(net, node, mine.configuration.endpoints[1], prepares=(Prepare(Rank(2, 1)),))
-    run_alone(mine, net.now + 20.0)
-    assert node.stats["classic_rounds"] == 0

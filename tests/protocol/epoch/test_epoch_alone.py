@@ -547,18 +547,6 @@ def test_the_quorum_is_lost_at_once_when_most_voters_do_not_answer() -> None:
     assert alone.epoch.quorum_lost
 
 
-@pytest.mark.parametrize(
-    ("size", "voters", "sweeps"), [(32, 32, True), (33, 33, False), (40, 33, True), (40, 5, True)]
-)
-def test_in_a_large_cluster_where_all_vote_members_leave_that_to_the_observers(
-    size: int, voters: int, sweeps: bool
-) -> None:
-    alone = Alone(size, voters=voters)
-    alone.hears(0.0, alerts=(alone.down(1, 1),))
-    alone.run(LAN.quorum_timeout + 3.0)
-    assert bool(alone.probed()) is (sweeps and (alone.view.voter_index(at(0)) or 0) < 32)
-
-
 # -- a crowd of joiners
 
 

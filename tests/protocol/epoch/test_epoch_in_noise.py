@@ -5,9 +5,7 @@ from dataclasses import replace
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
-from rapid.detection.alert_rules import MAX_SWEEPERS
 from rapid.overlay.cut import Cut, Removal
-from rapid.protocol.epoch.quorum_check import NAMED_VOTERS
 from rapid.protocol.outputs import VotersMissing
 from tests.protocol.epoch.test_epoch_alone import ALL, LAN, Alone, others_than
 from tests.protocol.fakes import named
@@ -219,13 +217,6 @@ def test_a_non_voter_resends_its_reports_with_a_backoff_that_a_new_report_ends()
         assert times[-1] - times[-2] >= 60 * LAN.probe_interval
 
 
-def test_a_non_voter_without_reports_only_probes():
-    alone = Alone(10, voters=5, me=9)
-    alone.epoch.on_member_ack(at(8), quorum_lost=True, now=0.0)
-    alone.run(5.0)
-    assert len(alone.sent) == len(alone.probed(numbered=True)) > 0
-
-
 @pytest.mark.parametrize("status", [Status.UP, Status.DOWN, Status.WITHDRAWN, Status.LEAVING])
 def test_a_non_voter_resends_a_report_whose_cause_persists_and_a_withdrawal(status):
     alone = Alone(10, voters=5, me=9)
@@ -253,15 +244,6 @@ def test_a_lease_does_not_restore_the_quorum_of_a_voter():
 # -- voters that are missing
 
 
-def test_a_member_does_not_miss_itself():
-    alone = Alone()
-    alone.hears(0.0, alerts=(alone.down(0, 0b1111),))
-    alone.epoch.await_majority(0.0)
-    alone.run(2.0)
-    assert at(0) in alone.epoch.detector.failing
-    assert at(0) not in alone.epoch.missing_voters(2.0).voters
-
-
 def test_a_member_without_a_quorum_names_the_silent_voters_and_how_many_must_return():
     alone = Alone(7, voters=5)
     alone.hears(0.0, alerts=(alone.down(6, ALL >> 5),))
@@ -272,13 +254,6 @@ def test_a_member_without_a_quorum_names_the_silent_voters_and_how_many_must_ret
     assert alone.epoch.missing_voters(LAN.probe_timeout) == VotersMissing(tuple(map(at, range(1, 5))), 2)
     alone.epoch.on_member_ack(at(1), quorum_lost=True, now=1.0)
     assert alone.epoch.missing_voters(1.0) == VotersMissing(tuple(map(at, range(2, 5))), 1)
-
-
-def test_only_some_of_many_reported_voters_are_named():
-    alone = Alone(60)
-    alone.epoch.await_majority(0.0)
-    alone.hears(0.0, alerts=tuple(alone.down(number) for number in range(1, 26)))
-    assert alone.epoch.missing_voters(0.0) == VotersMissing(tuple(map(at, range(1, 1 + NAMED_VOTERS))), 1)
 
 
 def test_the_proven_end_of_most_voters_ends_the_cluster():
@@ -368,24 +343,6 @@ def test_a_single_join_waits_for_others_only_just_after_a_view_change(size, age,
     alone = Alone(size)
     alone.epoch.alert(named(1), Status.UP, 1, age)
     assert alone.epoch.batch.due == age + (LAN.join_idle_window if is_prompt else LAN.batch_idle_window)
-
-
-@pytest.mark.parametrize("index", [MAX_SWEEPERS - 1, MAX_SWEEPERS, None])
-def test_only_the_voters_that_an_alert_can_name_sweep(index):
-    me = 39 if index is None else Alone(40, voters=39).view.voters[index].port - at(0).port
-    alone = Alone(40, voters=39, me=me)
-    alone.hears(0.0, alerts=(alone.down(me, 1), alone.down((me + 1) % 39, 1)))
-    alone.run(2.0)
-    assert {to for _, to in alone.probed()} == ({at((me + 1) % 39)} if index == MAX_SWEEPERS - 1 else set())
-
-
-def test_in_a_noisy_network_a_sweep_takes_longer_to_find_a_member_silent():
-    alone = Alone(10, voters=5)
-    add_noise(alone)
-    alone.hears(0.0, alerts=(alone.down(7, 1),))
-    for now, is_reported in ((5.0, False), (10.0, True)):
-        alone.run(now)
-        assert (alone.alerted[-1].status is Status.UNREACHABLE) is is_reported
 
 
 def test_a_voter_that_answers_a_probe_is_not_named_as_missing():

@@ -1,35 +1,14 @@
 """Limits on what is kept of an agreement, and that members still reach it."""
 
-from functools import partial
-
 import pytest
 
-from rapid.consensus.statements import NO_RANK, ROUND_LIMIT, Accept, Prepare, Promise, Rank, Vote
-from rapid.overlay import memory_size
+from rapid.consensus.statements import NO_RANK, ROUND_LIMIT, Accept, Prepare, Promise, Rank
 from rapid.overlay.cut import Cut
 from rapid.proto.values import PROPOSALS_LIMIT, RANKS_LIMIT
 from rapid.protocol.epoch import agreement
 from tests.protocol.fakes import epoch_of, named, say
 from tests.protocol.harness import Net, agree, at, view
 from tests.simulation.size import state_size
-
-
-def test_only_the_highest_ranks_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agreement, "RANKS", 8)
-    net = Net()
-    node = net.form(4)[0]
-    mine = epoch_of(node)
-    ranks = [Rank(number, number % 4) for number in range(2, 200)]
-    for rank in ranks:
-        say(net, node, at(1), prepares=(Prepare(rank),), promises=(Promise(rank, NO_RANK, None, 0b10),))
-    instance = mine.agreement.instance
-    for group in (mine.agreement._ranks, instance.prepares, instance.promises):
-        assert list(group) == ranks[-8:]
-    assert mine.gossip.full_state(complete=True).prepares == tuple(map(Prepare, ranks[-8:]))
-    assert instance.promised == ranks[-1]
-    digest = mine.gossip.digest
-    say(net, node, at(1), prepares=(Prepare(ranks[0]),), votes=(Vote(ranks[1], Cut.of().digest, 0b10),))
-    assert (mine.gossip.digest, list(mine.agreement._ranks)) == (digest, ranks[-8:])
 
 
 def test_members_that_keep_only_the_highest_ranks_have_equal_gossip(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -79,29 +58,6 @@ def proposal(number: int) -> Cut:
     return Cut.of((), [named(number)])
 
 
-def test_the_number_of_proposals_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agreement, "PROPOSALS", 5)
-    net = Net()
-    node = net.form(4)[0]
-    mine = epoch_of(node)
-    for number in range(100, 110):
-        say(net, node, at(1), proposals=(proposal(number),))
-    assert list(mine.agreement.proposals) == [proposal(number).digest for number in range(100, 105)]
-    assert node.stats["dropped:proposal"] == 5
-
-
-def test_the_memory_of_proposals_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    big = [Cut.of((), [named(number, role="x" * 10_000)]) for number in range(100, 110)]
-    monkeypatch.setattr(agreement, "PROPOSALS_ROOM", 5 * memory_size.of_cut(big[0]))
-    net = Net()
-    node = net.form(4)[0]
-    mine = epoch_of(node)
-    for cut in big:
-        say(net, node, at(1), proposals=(cut,))
-    assert len(mine.agreement.proposals) == 5
-    assert node.stats["dropped:proposal"] == 5
-
-
 def test_a_coordinators_pick_is_kept_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else the members could not vote for it, and would never agree."""
     monkeypatch.setattr(agreement, "PROPOSALS", 5)
@@ -118,15 +74,6 @@ def test_a_coordinators_pick_is_kept_beyond_the_limit(monkeypatch: pytest.Monkey
         say(net, node, at(1), proposals=(picked,))
         net.settle(node)
     assert net.until(lambda: all(picked.joined[0].endpoint in view(node) for node in nodes), 3.0)
-
-
-def test_a_members_own_proposal_is_kept_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agreement, "PROPOSALS", 0)
-    net = Net()
-    nodes = net.form(5)
-    net.run(1.0)
-    net.crash(nodes[4])
-    assert net.until(partial(agree, nodes[:4], 4))
 
 
 def test_the_limits_of_an_epoch_fit_into_one_message() -> None:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from math import inf
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,7 +11,9 @@ from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint, Member
-from rapid.protocol.epoch.quorum_check import MOST_POSTPONEMENTS, QuorumCheck
+from rapid.protocol.epoch.quorum_check import MOST_POSTPONEMENTS, NAMED_VOTERS, QuorumCheck, State
+from rapid.protocol.messages import Probe
+from rapid.protocol.outputs import VotersMissing
 from rapid.settings import Settings
 from tests.detection.monitor_harness import queue_up
 from tests.protocol.builders import configuration, new_context
@@ -25,33 +28,37 @@ OTHER = id_of("other")
 class Checked:
     """Member 0 of several voters, of which the next ``alive`` answer whatever it sends them."""
 
-    def __init__(self, size: int = 10, alive: int = 0, *, votes: bool = True) -> None:
+    def __init__(self, size: int = 10, alive: int = 0, *, votes: bool = True, non_voter: int = 0) -> None:
         self.view = configuration(size)
-        if not votes:
-            self.view = self.view.apply(Cut.of(updated=[replace(self.view.member(at(0)), votes=False)]))
+        if non_voter or not votes:
+            updated = replace(self.view.member(at(non_voter)), votes=False)
+            self.view = self.view.apply(Cut.of(updated=[updated]))
         self.others = [at(number) for number in range(1, size)]
         self.alive = set(self.others[:alive])
-        context = new_context(at(0), LAN, Random(1), {})
-        self.delays = context.delays
-        self.check = QuorumCheck(context, self.view)
+        self.context = new_context(at(0), LAN, Random(1), {})
+        self.delays = self.context.delays
+        self.check = QuorumCheck(self.context, self.view)
         self.detector = CutDetector(self.view, LAN.h, LAN.l)
+        self.gossip = SimpleNamespace(count=1, full_state=lambda complete: ("state", complete))
         self.exchanged: list[tuple[float, Endpoint]] = []
         self.probed: list[tuple[float, frozenset[Endpoint]]] = []
+        self.states: list[tuple[float, object]] = []
 
     def run(self, until: float) -> None:
         """Do what is due up to this time."""
-        check = self.check
-        while check.due <= until:
-            now = check.due
-            probed = [*check.choose_awaited(now), *check.choose_failing(self.detector, now)]
-            if probed:
-                self.probed.append((now, frozenset(probed)))
-            if (drawn := check.choose_sync_peer(self.detector, now)) is not None:
-                self.exchanged.append((now, drawn))
-                probed.append(drawn)
-            for endpoint in self.alive.intersection(probed):
-                check.on_heard(endpoint, now)
-            check.update_verdict(now)
+        for _ in range(1000):
+            if (now := self.check.due) > until:
+                return
+            has_exchanged = self.check.wake(self.detector, self.gossip, now)
+            sent = self.context.outbox.drain()
+            probes = [one for one in sent if isinstance(one.message, Probe)]
+            assert all(one.message.sequence == self.check.number for one in probes)
+            self.states += [(now, one.message) for one in sent if one not in probes]
+            self.probed += [(now, frozenset(one.to for one in probes))] if probes else []
+            self.exchanged += [(now, sent[-1].to)] if has_exchanged else []
+            for endpoint in self.alive.intersection(one.to for one in sent):
+                self.check.on_heard(endpoint, now)
+        raise AssertionError("something stays due")
 
     def report(self, *endpoints: Endpoint) -> None:
         """All observers report these members as failed."""
@@ -64,9 +71,7 @@ class Checked:
 
 def test_without_a_reason_nothing_is_checked() -> None:
     checked = Checked()
-    assert checked.check.due == inf
-    assert not checked.check.lost
-    assert not checked.check.awaits_majority
+    assert (checked.check.due, checked.check.state) == (inf, State.IDLE)
     assert not checked.check.cluster_ended
 
 
@@ -75,7 +80,19 @@ def test_after_a_classic_round_state_is_exchanged_and_no_answer_is_needed() -> N
     checked.check.classic_round(5.0)
     checked.run(35.0)
     assert [when for when, _ in checked.exchanged] == [6.0 + second for second in range(30)]
-    assert not checked.check.lost
+    assert checked.states == [(when, ("state", True)) for when, _ in checked.exchanged]
+    assert (checked.check.lost, checked.probed, checked.context.stats) == (False, [], {"random_syncs": 30})
+
+
+@pytest.mark.parametrize(("reports", "times"), [(0, []), (1, [1.0, 4.0])])
+def test_a_non_voter_probes_the_voters_and_sends_them_only_its_reports(reports, times) -> None:
+    checked = Checked(votes=False)
+    checked.gossip.count = reports
+    checked.check.resend.take_turn(0.0)
+    checked.check.doubt(0.0)
+    checked.run(5.0)
+    assert checked.probed == [(when, {voter}) for when, voter in checked.exchanged]
+    assert checked.states == [(when, ("state", False)) for when in times]
 
 
 def test_a_busy_member_exchanges_state_less_often() -> None:
@@ -132,6 +149,7 @@ def test_while_the_quorum_is_lost_members_that_seem_to_have_failed_are_asked_as_
     checked.alive = set(checked.others)
     checked.run(2 * TIMEOUT)
     assert {endpoint for _, endpoint in checked.exchanged} == checked.alive
+    assert checked.probed[:4] == [(when, {voter}) for when, voter in checked.exchanged[:4]]
     assert not checked.check.lost
 
 
@@ -154,6 +172,64 @@ def test_silent_members_change_nothing_once_the_quorum_is_lost() -> None:
     checked.check.unreachable(checked.others, TIMEOUT - 0.1)
     checked.run(TIMEOUT)
     assert not checked.check.lost, "their answers since the first time count"
+
+
+@pytest.mark.parametrize(("queueing", "lag", "lost"), [(0, 0, True), (0.1, 0, False), (0, 0.2, False)])
+def test_voters_that_ignore_a_pre_vote_count_as_unreachable_unless_under_overload(
+    queueing, lag, lost
+) -> None:
+    checked = Checked()
+    queue_up(checked.delays, queueing, 1.0)
+    checked.delays.on_timer(1.0 - lag, 1.0)
+    checked.check.on_unheard(checked.others, 1.0)
+    assert (checked.check.lost, checked.check.due) == (lost, 1.0 + LAN.probe_interval if lost else inf)
+
+
+@pytest.mark.parametrize(("is_during", "timeouts"), [(False, 1), (True, 2)])
+def test_a_lease_during_the_check_proves_the_quorum_for_one_timeout(is_during, timeouts) -> None:
+    checked = Checked()
+    checked.check.on_leased()
+    checked.check.doubt(0.0)
+    if is_during:
+        checked.check.on_leased()
+    checked.run(timeouts * TIMEOUT - 0.1)
+    assert not checked.check.lost
+    checked.run(timeouts * TIMEOUT)
+    assert checked.check.lost
+
+
+@pytest.mark.parametrize(("votes", "was_asked"), [(False, True), (False, False), (True, True)])
+def test_only_a_non_voter_counts_late_answers_to_an_earlier_sample(votes, was_asked) -> None:
+    checked = Checked(60, alive=59, votes=votes)
+    checked.check.doubt(0.0)
+    checked.run(TIMEOUT - 0.1)
+    checked.check.doubt(TIMEOUT)
+    checked.alive.clear()
+    checked.run(2 * TIMEOUT - 0.1)
+    for voter in [one for one in checked.others if one not in checked.check.silent][:10]:
+        checked.check.silent |= {voter: 1.0} if was_asked else {}
+        checked.check.on_heard(voter, 2 * TIMEOUT - 0.1)
+    checked.run(2 * TIMEOUT)
+    assert checked.check.lost is (votes or not was_asked)
+
+
+@pytest.mark.parametrize(
+    ("size", "silent", "reported", "missing", "needed"),
+    [
+        (10, [], [], [], None),
+        (10, [2], [0, 1, 10], [1, 2], 1),
+        (10, range(1, 8), [], range(1, 8), 3),
+        (40, range(1, 30), [], range(1, NAMED_VOTERS + 1), 10),
+    ],
+)
+def test_a_member_without_a_quorum_names_the_missing_voters(size, silent, reported, missing, needed) -> None:
+    checked = Checked(size + 1, non_voter=size)
+    checked.report(*map(at, reported))
+    checked.check.silent = {at(8): 0.1} | dict.fromkeys(map(at, silent), 0.0)
+    assert checked.check.find_missing(checked.detector, LAN.probe_timeout) is None
+    checked.check.unreachable(checked.others, 0.0)
+    expected = needed and VotersMissing(tuple(map(at, missing)), needed)
+    assert checked.check.find_missing(checked.detector, LAN.probe_timeout) == expected
 
 
 # -- proposals
@@ -201,10 +277,9 @@ def test_a_restarted_member_waits_for_a_majority() -> None:
     everybody = frozenset(checked.others)
     assert checked.probed == [(2.0 + pause * LAN.probe_timeout, everybody) for pause in range(3)]
     assert checked.check.lost, "four answer, and with itself that is half of ten"
-    checked.check.on_heard(checked.others[8], 4.1)
-    assert not checked.check.lost
-    assert not checked.check.awaits_majority
-    assert checked.check.due == inf
+    assert checked.check.silent == dict.fromkeys(checked.others[4:], 2.0)
+    checked.check.on_ack(checked.others[8], 4.1, lost=True)
+    assert (checked.check.due, checked.check.state) == (inf, State.IDLE)
 
 
 def test_the_only_voter_waits_for_nobody() -> None:
@@ -334,13 +409,14 @@ def test_the_end_of_one_voter_does_not_restore_the_quorum() -> None:
     assert check.lost
 
 
-def test_a_voter_that_was_asked_is_silent_until_it_answers() -> None:
-    checked = Checked()
+@pytest.mark.parametrize("votes", [True, False])
+def test_a_voter_that_was_asked_is_silent_until_it_answers(votes: bool) -> None:
+    checked = Checked(votes=votes)
     checked.check.doubt(0.0)
     checked.run(2 * LAN.probe_interval)
     assert checked.check.silent == {voter: when for when, voter in checked.exchanged} != {}
     for _, voter in checked.exchanged:
-        checked.check.on_told(voter, 3.0, lost=False)
+        checked.check.on_ack(voter, 3.0, lost=False)
     assert not checked.check.silent
 
 
@@ -352,7 +428,7 @@ def test_a_non_voter_stops_asking_a_timeout_after_its_last_doubt() -> None:
     checked.run(3 * TIMEOUT - 0.1)
     assert checked.check.due < inf
     checked.run(3 * TIMEOUT)
-    assert (checked.check.due, checked.check.lost) == (inf, False)
+    assert (checked.check.due, checked.check.state) == (inf, State.IDLE)
 
 
 def test_a_lease_restores_the_quorum_of_a_non_voter_and_starts_no_check() -> None:
@@ -368,7 +444,7 @@ def test_a_lease_restores_the_quorum_of_a_non_voter_and_starts_no_check() -> Non
 
 def test_a_non_voter_ends_its_backoff_when_a_peer_has_regained_the_quorum() -> None:
     checked = Checked(votes=False)
-    checked.check.on_told(at(1), 0.0, lost=True)
+    checked.check.on_ack(at(1), 0.0, lost=True)
     checked.run(4 * TIMEOUT)
     while checked.check.due < checked.exchanged[-1][0] + 2 * LAN.probe_interval:
         checked.run(checked.check.due)
@@ -395,7 +471,7 @@ def timeouts_until_lost(checked, cut, answering):
     checked.check.on_proposed(0.0, cut)
     for timeouts in range(1, 2 * MOST_POSTPONEMENTS):
         for voter in answering:
-            checked.check.on_answered(voter)
+            checked.check.on_ack(voter, 0.0, lost=False)
         checked.run(timeouts * TIMEOUT)
         if checked.check.lost:
             break
@@ -406,6 +482,12 @@ def timeouts_until_lost(checked, cut, answering):
 def test_an_undecided_proposal_is_no_lost_quorum_while_a_majority_answers(answering, timeouts) -> None:
     checked = Checked(5)
     assert timeouts_until_lost(checked, Cut.of(), checked.others[:answering]) == timeouts
+
+
+def test_answers_of_non_voters_and_from_before_the_proposal_do_not_count() -> None:
+    checked = Checked(4, non_voter=3)
+    checked.check.on_answered(at(1))
+    assert timeouts_until_lost(checked, Cut.of(), [at(3)]) == 1
 
 
 def test_answers_count_for_one_timeout() -> None:

@@ -7,7 +7,6 @@ import pytest
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.cut import Cut, Removal
 from rapid.protocol.epoch.departures import Departures
-from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.settings import Settings
 from rapid.simulation import World
@@ -174,14 +173,6 @@ def cut_of(failed=(), left=()):
     return Cut.of(Removal(one, VIEW.member(one).node_id, left=one in left) for one in (*failed, *left))
 
 
-def test_a_voter_adopts_the_proposed_leaves_whichever_it_has_heard_of():
-    member = Proband()
-    first, second, *_ = member.others
-    member.receive(1.0, alerts=(Alert(first, VIEW.member(first), Status.LEAVING, ALL_RINGS),))
-    member.receive(1.01, proposals=(cut := cut_of(left=[second]),))
-    assert member.epoch.agreement.proposal == cut
-
-
 def test_a_voter_adopts_a_failure_only_when_its_own_cut_detector_has_it():
     member = Proband()
     failed, left, *_ = member.others
@@ -192,12 +183,6 @@ def test_a_voter_adopts_a_failure_only_when_its_own_cut_detector_has_it():
     assert member.epoch.agreement.proposal == cut
 
 
-def test_a_voter_adopts_no_epoch_reset():
-    member = Proband()
-    member.receive(1.0, proposals=(Cut.of(),))
-    assert member.epoch.agreement.proposal is None
-
-
 @pytest.mark.parametrize(("status", "is_own"), [(Status.DOWN, True), (Status.LEAVING, False)])
 def test_a_member_has_all_rings_only_for_its_own_request(status, is_own):
     member = Proband()
@@ -206,12 +191,3 @@ def test_a_member_has_all_rings_only_for_its_own_request(status, is_own):
         1.0, alerts=(Alert(subject if is_own else other, VIEW.member(subject), status, ALL_RINGS),)
     )
     assert member.context.stats["rejected:alert_not_an_observer"] == 1
-
-
-def test_the_callback_for_alerts_hears_of_a_leave_that_only_a_proposal_has_brought():
-    member, told = Proband(), []
-    member.epoch = Epoch(member.context, VIEW, 0.0, lambda view, alert: told.append(alert))
-    leaver = member.others[0]
-    for now in 1.0, 1.01:
-        member.receive(now, proposals=(cut_of(left=[leaver]),))
-    assert told == [Alert(leaver, VIEW.member(leaver), Status.LEAVING, ALL_RINGS)]

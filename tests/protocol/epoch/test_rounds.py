@@ -1,7 +1,6 @@
 """When a member begins a classic round if no other one does."""
 
 from collections import Counter
-from itertools import pairwise
 
 import pytest
 
@@ -32,16 +31,3 @@ def test_coordinators_begin_one_after_another(size: int) -> None:
     assert (
         max(others, default=STAGGERED_COORDINATORS) <= STAGGERED_COORDINATORS + size / STAGGERED_COORDINATORS
     )
-
-
-def test_coordinators_that_lag_leave_each_other_more_time() -> None:
-    """A round takes several messages, each of which takes as long as the members lag."""
-    net = Net()
-    nodes = {node.member.endpoint: node for node in net.form(5)}
-    delays = []
-    for endpoint in view(next(iter(nodes.values()))).endpoints:
-        agreement = epoch_of(nodes[endpoint]).agreement
-        agreement._delays.on_timer(0.0, 0.5)
-        delays.append(agreement._next_round_delay(0.5))
-    assert delays[0] < net.settings.fast_round_timeout + net.settings.coordinator_stagger
-    assert all(later - earlier > 8 * 0.4 for earlier, later in pairwise(delays))

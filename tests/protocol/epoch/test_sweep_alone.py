@@ -2,20 +2,33 @@
 
 from dataclasses import replace
 from math import inf
+from random import Random
 
 import pytest
 
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.alert_rules import MAX_SWEEPERS
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import Endpoint
-from rapid.protocol.epoch.sweep import ROUNDS, Sweep
+from rapid.overlay.cut import Cut
+from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.epoch.alert_batch import AlertBatch
+from rapid.protocol.epoch.quorum_check import QuorumCheck
+from rapid.protocol.epoch.sweep import ROUNDS, Sweep, Sweeper
+from tests.protocol.builders import new_context
 from tests.protocol.harness import at
-from tests.protocol.process import LAN, state_of
-from tests.protocol.situations import HERE
+from tests.protocol.process import LAN, removal, state_of
+from tests.protocol.situations import HERE, OTHER
 
-ALL = state_of(30).configuration
-FEW = Configuration.of(HERE, 7, [replace(one, votes=one.endpoint < at(3)) for one in ALL.members], LAN.k)
+
+def view_of(size: int, voters: int) -> Configuration:
+    members = state_of(size).configuration.members
+    return Configuration.of(
+        HERE, 7, [replace(one, votes=one.endpoint < at(voters)) for one in members], LAN.k
+    )
+
+
+ALL, FEW = view_of(30, 30), view_of(30, 3)
 FAILED = FEW.observers(at(0))[0]
 SUSPECTS = {FAILED}
 
@@ -115,13 +128,6 @@ def test_the_probes_of_a_silent_member_back_off() -> None:
         assert voter.sweep.due == pytest.approx(voter.now + intervals * LAN.probe_interval)
 
 
-def test_in_a_noisy_network_each_probe_gets_two_intervals() -> None:
-    sweep = Sweep(FEW, at(0), replace(LAN, probe_interval=1.5))
-    sweep.begin([FAILED], 0.0)
-    sweep.wake(Voter().detector, 2.0, LAN.probe_timeout / 2, noisy=True)
-    assert sweep.due == 5.0
-
-
 @pytest.mark.parametrize("has_ended", [False, True])
 def test_missed_probes_count_on_when_the_sweep_is_extended_and_not_in_the_next(has_ended: bool) -> None:
     voter = Voter()
@@ -141,3 +147,116 @@ def test_members_that_are_carried_over_get_one_round_to_answer_before_they_count
         confirmed.append(voter.sweep.has_just_confirmed)
         voter.rounds(1)
     assert confirmed == [False, False, True, False]
+
+
+# -- its probes and reports
+
+
+class Sweeping:
+    """The sweeper of one member in one epoch, in which these members were reported at 0 s."""
+
+    def __init__(self, *reported: int, view: Configuration = FEW, me: int = 1) -> None:
+        self.context, self.batch = new_context(at(me), LAN, Random(1), {}), AlertBatch(LAN)
+        detector, self.check = CutDetector(view, LAN.h, LAN.l), QuorumCheck(self.context, view)
+        for number in reported:
+            detector.add(Alert(None, view.member(at(number)), Status.DOWN, 1))
+        self.sweeper = Sweeper(self.context, view, detector, self.batch, self.check)
+        self.sweeper.follow(None, 0.0)
+
+    def run(self, rounds: int) -> set[Endpoint]:
+        """Return the members that it probes in the next rounds."""
+        for _ in range(rounds):
+            self.sweeper.wake(self.sweeper.due)
+        return {output.to for output in self.context.outbox.drain()}
+
+
+def report(number: int, revision: int) -> Alert:
+    subject = Member(at(number), FEW.member(at(number)).node_id)
+    reason = AlertReason.UNSTATED if revision in (1, 3) else AlertReason.SILENT
+    return Alert(at(1), subject, Status.UNREACHABLE, 1 << FEW.voter_index(at(1)), reason, revision)
+
+
+@pytest.mark.parametrize(
+    ("size", "voters", "index", "sweeps"),
+    [
+        (MAX_SWEEPERS, MAX_SWEEPERS, 0, True),
+        (MAX_SWEEPERS + 1, MAX_SWEEPERS + 1, 0, False),
+        (40, 39, MAX_SWEEPERS - 1, True),
+        (40, 39, MAX_SWEEPERS, False),
+    ],
+)
+def test_only_the_first_voters_sweep_and_none_if_many_members_all_vote(size, voters, index, sweeps) -> None:
+    view = view_of(size, voters)
+    member = Sweeping(7, view=view, me=view.voters[index].port - at(0).port)
+    member.sweeper.on_faulty(at(8), 0.0)
+    assert (member.sweeper.may_report, member.sweeper.due < inf, len(member.batch)) == (sweeps,) * 3
+
+
+def test_a_silent_member_is_reported_until_that_process_answers() -> None:
+    member = Sweeping(7)
+    assert (member.run(ROUNDS), member.batch.take()) == ({at(7)}, [])
+    assert (member.run(1), member.batch.take()) == (set(), [report(7, 0)])
+    member.sweeper.on_ack(at(7), OTHER, 3.0)
+    member.sweeper.on_ack(at(99), OTHER, 3.0)
+    assert not member.batch
+    member.sweeper.on_ack(at(7), FEW.member(at(7)).node_id, 3.0)
+    assert member.batch.take() == [report(7, 1)]
+
+
+def test_a_faulty_member_is_reported_once_even_without_a_sweep() -> None:
+    member = Sweeping()
+    for _ in range(2):
+        for number in 7, 7, 99:
+            member.sweeper.on_faulty(at(number), 1.0)
+        member.sweeper.on_ack(at(7), FEW.member(at(7)).node_id, 1.0)
+    assert member.batch.take() == [report(7, revision) for revision in range(4)]
+
+
+@pytest.mark.parametrize("answers", [False, True])
+def test_members_that_have_lost_several_observers_are_probed_too(answers: bool) -> None:
+    view, reported = view_of(10, 5), {at(7), at(9)}
+    member = Sweeping(1, 7, 9, view=view)
+    assert member.run(1) == reported, "but not itself"
+    for endpoint in reported if answers else ():
+        member.sweeper.on_ack(endpoint, view.member(endpoint).node_id, LAN.probe_interval)
+    lost = {one: sum(map(view.observers(one).count, reported)) for one in {*view.endpoints} - {at(1)}}
+    assert {LAN.l - 1, LAN.l} <= {lost[one] for one in lost.keys() - reported}
+    assert member.run(1) == (set() if answers else reported | {one for one in lost if lost[one] >= LAN.l})
+
+
+@pytest.mark.parametrize(("noise", "seconds"), [(0, LAN.probe_timeout / 2), (0.1, 2 * LAN.probe_interval)])
+def test_in_a_noisy_network_each_probe_gets_two_intervals(noise: float, seconds: float) -> None:
+    member = Sweeping(7)
+    member.context.delays.links.measure_noise = {LAN.probe_interval: noise}.get
+    member.run(1)
+    assert member.sweeper.due == LAN.probe_interval + seconds
+
+
+@pytest.mark.parametrize(("cut", "ends"), [(removal(FEW, 7), True), (Cut.of(updated=FEW.members[:1]), False)])
+def test_only_a_proposal_that_changes_the_members_ends_the_sweep(cut: Cut, ends: bool) -> None:
+    sweeper = Sweeping(7).sweeper
+    sweeper.follow(cut, 0.5)
+    assert (sweeper.due == inf) is ends
+
+
+def test_silent_voters_cost_the_quorum_and_in_the_next_epoch_after_another_round() -> None:
+    first, second = Sweeping(0, 2), Sweeping()
+    first.run(ROUNDS)
+    assert not first.check.lost
+    first.run(1)
+    assert first.check.lost
+    second.sweeper.inherit(first.sweeper, 3.0)
+    assert {report(0, 0), report(2, 0)} <= {*second.batch.take()}
+    second.run(1)
+    assert not second.check.lost
+    second.run(1)
+    assert second.check.lost
+
+
+@pytest.mark.parametrize(("me", "proposal"), [(3, None), (1, removal(FEW, 7))])
+def test_only_a_running_sweep_is_inherited_and_only_by_a_voter(me: int, proposal: Cut | None) -> None:
+    first, second = Sweeping(7), Sweeping(me=me)
+    first.run(ROUNDS + 1)
+    first.sweeper.follow(proposal, 3.0)
+    second.sweeper.inherit(first.sweeper, 3.0)
+    assert (second.sweeper.due, len(second.batch)) == (inf, 0)

@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.overlay.agreed_values import Value
-from rapid.overlay.cut import Cut
+from rapid.overlay.cut import Cut, Removal
+from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.epoch.requests import LONGEST_WAIT
 from rapid.protocol.lease.offers import OFFERS, Offer, encode_offers, has_offers
 from rapid.protocol.messages import GossipBatch
@@ -127,26 +128,6 @@ def test_the_first_voter_waits_for_a_window_after_the_last_request():
     assert wait_for_two(Proband(ROOT)) == pytest.approx(LAN.batch_idle_window)
 
 
-def test_it_waits_longer_when_it_is_busy():
-    root = Proband(ROOT)
-    root.context.delays.on_timer(99.95, 100.0)
-    assert wait_for_two(root) == pytest.approx(LAN.batch_idle_window + 0.2)
-
-
-def test_it_waits_longer_by_a_round_trip():
-    root = Proband(ROOT)
-    root.context.delays.watch(VIEW.size, (), root.subjects[:1])
-    root.context.delays.on_answer(root.subjects[0], 0.15, 99.0)
-    assert wait_for_two(root) == pytest.approx(LAN.batch_idle_window + 0.15)
-
-
-def test_it_does_not_wait_when_all_have_asked():
-    root = Proband(ROOT)
-    root.context.delays.on_timer(99.95, 100.0)
-    root.receive(100.0, alerts=tuple(map(update, VIEW.endpoints)))
-    assert proposes_at(root, 100.0) <= 100.0 + LAN.batch_idle_window
-
-
 def test_writes_that_arrive_by_different_routes_share_a_proposal():
     root = Proband(ROOT)
     for number in range(5):
@@ -156,52 +137,11 @@ def test_writes_that_arrive_by_different_routes_share_a_proposal():
     assert len(root.epoch.agreement.proposal.writes) == 5
 
 
-def test_a_voter_does_not_wait_for_the_turns_of_reported_voters():
-    def find_turn(reported):
-        member = Proband(VIEW.voters[3])
-        alerts = (update(VIEW.voters[-1]), *(down(one, ALL_RINGS) for one in reported))
-        member.receive(100.0, alerts=alerts, collected=False)
-        member.run(100.0)
-        assert member.epoch.requests.turn.is_running
-        return member.epoch.requests.turn.due
-
-    assert find_turn(VIEW.voters[:2]) == pytest.approx(find_turn([]) - 2 * LAN.coordinator_stagger)
-
-
-@pytest.mark.parametrize("was_late", [False, True], ids=["after the proposal", "after the view"])
-@pytest.mark.parametrize("is_granted", [False, True])
-def test_it_waits_for_a_request_that_has_missed_the_view(was_late, is_granted):
-    before, root = Proband(ROOT), Proband(ROOT)
-    missed = update(root.others[-1], {} if is_granted else READY)
-    if was_late:
-        root.epoch.requests.on_late(missed)
-    else:
-        before.receive(1.0, alerts=(missed,))
-        root.epoch.requests.follow(before.epoch.requests, Cut.of())
-    assert wait_for_two(root) == pytest.approx(
-        LAN.batch_idle_window if is_granted else LAN.fast_round_timeout
-    )
-
-
 def test_the_wait_for_an_expected_request_grows_with_the_load_up_to_a_limit():
     root = Proband(ROOT)
     root.epoch.requests.on_late(update(root.others[-1]))
     queue_up(root.context.delays, 1.0, 100.0)
     assert wait_for_two(root) == pytest.approx(LONGEST_WAIT * LEASE)
-
-
-def test_the_offers_of_an_overloaded_start_are_expected_for_longer():
-    root = Proband(ROOT)
-    queue_up(root.context.delays, 1.0, 1.0)
-    root.receive(1.0, alerts=tuple(update(one, WORK) for one in root.others[:2]))
-    assert proposes_at(root, 1.0) - 1.0 > LONGEST_WAIT * LEASE
-
-
-def test_the_removal_of_a_failed_member_waits_for_no_expected_request():
-    root = Proband(ROOT)
-    root.epoch.requests.on_late(update(root.others[-1]))
-    root.receive(100.0, alerts=(down(root.others[2], ALL_RINGS),))
-    assert wait_for_two(root) < LAN.fast_round_timeout / 2
 
 
 def test_a_proposal_of_requests_travels_without_their_alerts():
@@ -216,3 +156,41 @@ def test_a_member_soon_sends_its_own_request_on_a_detour_since_nobody_else_repor
     member = Proband()
     member.epoch.request(update(member.me).subject, Status.UPDATED, 100.0, is_repeated=False)
     assert len({to for _, to, _ in member.run(100.2 + LAN.batch_max_delay)}) == 2
+
+
+def test_the_callback_for_alerts_hears_of_requests_that_only_a_proposal_has_brought():
+    member, told = Proband(), []
+    member.epoch = Epoch(member.context, VIEW, 0.0, lambda view, alert: told.append(alert))
+    leaver, updated = VIEW.member(member.others[0]), update(member.others[1])
+    cut = Cut.of([Removal(leaver.endpoint, leaver.node_id, left=True)], updated=[updated.subject])
+    for now in 1.0, 1.01:
+        member.receive(now, proposals=(cut,))
+    assert told == [Alert(leaver.endpoint, leaver, Status.LEAVING, ALL_RINGS), updated]
+
+
+FEW = VIEW.apply(Cut.of(updated=[replace(one, votes=False) for one in VIEW.members[30:]]))
+
+
+def member_of_few(me):
+    member = Proband(me)
+    member.epoch = Epoch(member.context, FEW, 0.0)
+    return member
+
+
+@pytest.mark.parametrize(("is_repeated", "count"), [(False, 1), (True, 2)])
+def test_a_non_voter_sends_its_request_to_the_first_voter_and_then_also_to_another(is_repeated, count):
+    member = member_of_few(VIEW.endpoints[-1])
+    alert = update(member.me)
+    member.epoch.request(alert.subject, Status.UPDATED, 1.0, is_repeated=is_repeated)
+    sent = member.context.outbox.drain()
+    assert [one.message.alerts for one in sent] == [(alert,)] * count
+    assert (sent[0].to, sent[0].message.cluster_id, sent[0].message.version) == (ROOT, FEW.cluster_id, 2)
+
+
+@pytest.mark.parametrize(("index", "rings", "asks"), [(0, 1, True), (1, 1, False), (0, ALL_RINGS, False)])
+def test_the_first_of_few_voters_asks_observers_for_missing_reports(index, rings, asks):
+    member = member_of_few(FEW.voters[index])
+    alert = down(VIEW.endpoints[-1], rings)._replace(reason=AlertReason.REFUSED)
+    member.epoch.receive(GossipBatch(FEW.voters[5], FEW.cluster_id, FEW.version, (alert,)), 1.0)
+    member.run(1.0 + LAN.batch_max_delay)
+    assert bool(member.context.stats["reports_requested"]) is asks

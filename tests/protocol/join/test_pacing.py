@@ -5,9 +5,12 @@ from itertools import pairwise
 import pytest
 
 from rapid.protocol.join.outcome import FoundCluster
-from rapid.protocol.messages import JoinReply
+from rapid.protocol.join.pacing import LONG_LIST, NON_SEED_WAITS, ROUND
+from rapid.protocol.join.phases import Asked
+from rapid.protocol.messages import JoinReply, JoinRequest
 from rapid.protocol.outputs import Discover
 from tests.protocol.harness import at
+from tests.protocol.situations import OTHER
 
 from .test_faulty_first_seeds import Start
 from .test_join_steps import OUTSIDE, WAIT, Joiner
@@ -152,3 +155,97 @@ def test_non_seeds_find_the_candidate_that_needs_them_although_the_first_seed_is
     start.world.start(running := [*start.rest, *non_seeds])
     start.expect_cluster(running, 12)
     assert not {*non_seeds} & {*start.find_broadcasters()}
+
+
+# -- the waits alone
+
+
+def pacing_of(*seeds, **options):
+    attempt = Joiner(*seeds, founds=True, **options).attempt
+    return attempt._pacing, attempt._asking
+
+
+BEHIND_NINE, PATIENCE = (*LONG[:9], 1, *LONG[9:]), len(LONG) / 32 * WAIT
+
+
+@pytest.mark.parametrize(
+    ("seeds", "expected", "sender", "crowd", "was_asked", "seconds"),
+    [
+        ((2, 3), 1, 3, 0, True, 0),
+        ((2, 3), 1, 3, 0, False, WAIT),
+        ((2, 3), 1, 3, 32, True, 2 * WAIT),
+        ((2, 3), 5, 2, 32, True, 2 * WAIT),
+        ((2, 3), 5, 3, 32, True, 0),
+        ((2, 1), 1, 2, 32, False, 0),
+        (BEHIND_NINE, 1, 2, 0, True, PATIENCE / 2),
+        (BEHIND_NINE, 1, 2, 12, True, 0.75 * WAIT),
+        (BEHIND_NINE, 1, 2, 99, True, PATIENCE),
+    ],
+)
+def test_a_joiner_stays_with_a_seed_that_gathers_a_crowd(seeds, expected, sender, crowd, was_asked, seconds):
+    pacing, asking = pacing_of(*seeds, expected=expected)
+    reply, asked = (
+        JoinReply(at(sender), OUTSIDE, None, 0, crowd=crowd),
+        Asked(at(sender), 0) if was_asked else None,
+    )
+    assert pacing.wait_after_answer(asking, reply, asked, 0.0) == seconds
+
+
+def test_no_wait_passes_the_turn_to_broadcast():
+    pacing, asking = pacing_of(*BEHIND_NINE)
+    now = pacing._turn - 0.1
+    assert pacing.wait_for_seed(asking, at(2), now) == pytest.approx(0.1)
+    assert pacing.wait_after_answer(asking, JoinReply(at(2), OUTSIDE, None, 0), None, now) == pytest.approx(
+        0.1
+    )
+    assert pacing.extend_wait(asking, now) == now + PATIENCE
+    assert (pacing.is_waiting(now), pacing.is_waiting(pacing._turn)) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("crowd", "attempt", "was_asked", "is_busy"),
+    [(0, 1, True, False), (0, 0, False, False), (0, 1, False, True), (20, 1, True, True)],
+)
+def test_a_crowd_or_a_late_answer_shows_a_busy_seed(crowd, attempt, was_asked, is_busy):
+    pacing, asking = pacing_of(2, 3)
+    asked = Asked(at(2), 0) if was_asked else None
+    pacing.on_answered(JoinReply(at(2), OUTSIDE, None, 0, attempt=attempt, crowd=crowd), asked, 0.1)
+    assert pacing.wait_for_seed(asking, at(3), 0.1) == NON_SEED_WAITS[-1 if crowd else 0] * WAIT
+    pacing.on_answered(JoinReply(at(3), OUTSIDE, None, 0), None, 0.2)
+    assert (pacing.is_busy, pacing.slowest) == (is_busy, 0)
+
+
+@pytest.mark.parametrize(
+    ("rank", "referral"), [(0, 30), (9, 99), (9, 2)], ids=["broadcaster", "no seed", "asked"]
+)
+def test_a_needless_referral_is_ignored(rank, referral):
+    pacing, asking = pacing_of(*LONG[:rank], 1, *LONG[rank:])
+    assert not pacing.try_referral(
+        asking, JoinReply(at(3), OUTSIDE, None, 0, referral=at(referral)), None, 0.1
+    )
+
+
+def test_a_referral_is_followed_once_unless_it_comes_unasked():
+    pacing, asking = pacing_of(*BEHIND_NINE)
+    reply, asked = JoinReply(at(3), OUTSIDE, None, 0, referral=at(30)), Asked(at(3), 0)
+    assert [pacing.try_referral(asking, reply, one, 0.1) for one in (asked, asked, None)] == [
+        True,
+        False,
+        True,
+    ]
+    assert (pacing.waits_at(at(30), 0.1), asking.round.take()) == (True, at(3))
+
+
+@pytest.mark.parametrize(("expected", "searches"), [(1, False), (2, True)])
+def test_in_an_election_a_seed_that_hears_no_broadcast_searches_the_front_of_the_list(expected, searches):
+    pacing, asking = pacing_of(*BEHIND_NINE, expected=expected)
+    pacing.postpone(100.0)
+    assert not pacing.on_requested(JoinRequest(at(20), OTHER, 1, 10, 9, 3), 0.0), "a later seed"
+    overdue = ROUND * WAIT + 2 * PATIENCE
+    assert pacing.order([], overdue)[1] != at(3)
+    assert (pacing.order([], overdue + 0.1) == [*map(at, LONG)]) is searches
+    waits = [
+        pacing.wait_after_answer(asking, JoinReply(seed, OUTSIDE, None, 0), Asked(seed, 0), overdue + 0.1)
+        for seed in (at(LONG[LONG_LIST - 1]), at(LONG[LONG_LIST]), at(99))
+    ]
+    assert waits == [0 if searches else PATIENCE / 2, PATIENCE / 2, PATIENCE / 2]

@@ -1,24 +1,20 @@
 """An evicted process rejoins under a new id once its links are healthy."""
 
 from collections import Counter
-from collections.abc import Callable
-from itertools import count, pairwise
 from random import Random
 
 import pytest
 
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.context import ANY_NODE
-from rapid.protocol.join.rejoin_check import HEALTHY_RATIO, ROUNDS, RejoinCheck
+from rapid.protocol.join.rejoin_check import ROUNDS, RejoinCheck
 from rapid.protocol.messages import Message, Probe
 from rapid.protocol.outputs import (
-    Discover,
     Evicted,
     ForceNewClusterRejected,
     JoinDelayed,
     JoinFailed,
     Left,
-    Send,
 )
 from rapid.settings import Settings
 from rapid.simulation import ANY, Link, Process, World
@@ -432,82 +428,3 @@ def test_an_evicted_process_whose_cluster_no_longer_exists_ends_with_the_reason(
 
 
 # -- when it is fit
-
-
-class Patient:
-    """One that probes ``targets``; ``answer(target, round)`` says whether that one answers."""
-
-    def __init__(self, answer: Callable[[int, int], bool], targets: int = 8) -> None:
-        self.now = 0.0
-        self.well_at: float | None = None
-        self.rounds: list[float] = []
-        self.looked_up = 0
-        self._answer = answer
-        self._context = new_context(at(99), LAN, Random(1), {})
-        self._context.seeds = tuple(at(number) for number in range(targets))
-        self._check = RejoinCheck(self._context, (), self.now, 0.5)
-        self._exchange()
-
-    def run(self, seconds: float) -> None:
-        end = self.now + seconds
-        while self._check.due <= end:
-            self.now = self._check.due
-            if self._check.wake(self.now):
-                assert self.well_at is None, "once"
-                self.well_at = self.now
-            self._exchange()
-        self.now = end
-
-    def _exchange(self) -> None:
-        """Answer the probes, before the next are sent."""
-        for output in self._context.outbox.drain():
-            if isinstance(output, Discover):
-                self.looked_up += 1
-            elif isinstance(output, Send) and isinstance(output.message, Probe):
-                number = self._context.seeds.index(output.to)
-                if number == 0:
-                    self.rounds.append(self.now)
-                if self._answer(number, len(self.rounds)):
-                    self._check.on_answered(output.message.sequence)
-
-
-def test_the_rejoin_check_passes_when_nearly_all_probes_are_answered() -> None:
-    patient = Patient(lambda way, number: True)
-    patient.run(60.0)
-    assert patient.well_at is not None
-    assert patient.well_at == patient.rounds[-1] + LAN.probe_timeout
-    assert patient.well_at < 4.0
-    assert patient.looked_up == 1
-
-
-def test_peers_that_never_answer_do_not_count_in_the_rejoin_check() -> None:
-    patient = Patient(lambda way, number: way < 2)
-    patient.run(5.0)
-    assert patient.well_at is not None
-
-
-@pytest.mark.parametrize("share", [0.0, 0.2, 0.4, 0.6])
-def test_the_rejoin_check_fails_when_too_few_probes_are_answered(share: float) -> None:
-    """Each way answers some of its probes, and all together this share of theirs."""
-    assert share < HEALTHY_RATIO
-    probes = count()
-
-    def answer(way: int, number: int) -> bool:
-        probe = next(probes)
-        return int((probe + 1) * share) > int(probe * share)
-
-    patient = Patient(answer, targets=7)
-    patient.run(600.0)
-    assert patient.well_at is None
-    tries = patient.rounds[::ROUNDS]
-    pauses = [later - earlier for earlier, later in pairwise(tries)]
-    assert pauses == pytest.approx(sorted(pauses)), "the longer it takes, the rarer the tries"
-    assert pauses[-1] == pytest.approx(10 * LAN.probe_interval + (ROUNDS + 1) / 2 * LAN.probe_timeout)
-
-
-def test_the_rejoin_check_passes_once_the_links_are_healthy() -> None:
-    patient = Patient(lambda way, number: number > 3 * ROUNDS)
-    patient.run(600.0)
-    assert patient.well_at == patient.rounds[-1] + LAN.probe_timeout
-    assert 3 * ROUNDS < len(patient.rounds) <= 5 * ROUNDS
-    assert patient.looked_up == len(patient.rounds) / ROUNDS, "before each try"

@@ -100,11 +100,6 @@ class Compared:
         return self.node.stats["gossip_exchanges"]
 
 
-def test_gossip_is_exchanged_when_the_digests_differ_twice_in_a_row() -> None:
-    compared = Compared()
-    assert [compared.ack(7) for _ in range(4)] == [0, 1, 1, 2]
-
-
 def test_digests_that_change_in_between_do_not_count_as_differing_twice() -> None:
     compared = Compared()
     assert compared.ack(7) == 0

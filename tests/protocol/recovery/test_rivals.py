@@ -7,6 +7,7 @@ import pytest
 from rapid.errors import StateError
 from rapid.overlay.member import ClusterId
 from rapid.protocol.clearance.embargo import embargo_time
+from rapid.protocol.clearance.gathering import number_seed
 from rapid.protocol.context import ANY_NODE, Context
 from rapid.protocol.lineage import Lineage
 from rapid.protocol.messages import (
@@ -22,10 +23,18 @@ from rapid.protocol.messages import (
     Probe,
     ProbeAck,
 )
-from rapid.protocol.outputs import LeaseRenewed, MergeFailed, OtherClusterFound, Outranked
+from rapid.protocol.outputs import (
+    LeaseRenewed,
+    MergeFailed,
+    Notify,
+    OtherClusterFound,
+    OtherNameFound,
+    Outranked,
+    Send,
+)
 from rapid.protocol.ranking import ClusterSummary
-from rapid.protocol.recovery.rivals import MAX_BACKOFF, REMEMBERED
-from rapid.protocol.recovery.search import ECHO, STAND_IN
+from rapid.protocol.recovery.rivals import MAX_BACKOFF, REMEMBERED, Rivals
+from rapid.protocol.recovery.search import ECHO, PROBED_AT_ONCE, STAND_IN
 from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, founder
 from tests.protocol.situations import ELSEWHERE, FORMER, HERE, OTHER, answers, member, merging, move, run
@@ -202,7 +211,9 @@ def test_a_member_moves_only_after_its_lease_has_ended_and_meanwhile_refers_join
     assert process.node.joining_id is not None
 
 
-@pytest.mark.parametrize("fields", [{"size": 1}, {"size": 2, "recent": True}])
+@pytest.mark.parametrize(
+    "fields", [{"size": 1}, {"size": 2, "recent": True}, {"size": 2, "quorum_lost": True}]
+)
 def test_a_cluster_that_is_alone_or_recent_is_reported_only_if_it_lasts(fields):
     process = member()
     for now in (1.0, 5.9):
@@ -210,7 +221,7 @@ def test_a_cluster_that_is_alone_or_recent_is_reported_only_if_it_lasts(fields):
     assert not process.events(OtherClusterFound)
     for now in (6.0, 7.0):
         process.hears(ack(**fields), now)
-    assert len(process.events(OtherClusterFound)) == process.node.stats["other_clusters_found"] == 1
+        assert len(process.events(OtherClusterFound)) == process.node.stats["other_clusters_found"] == 1
 
 
 def test_only_the_latest_clusters_are_remembered():
@@ -330,6 +341,218 @@ def test_each_other_cluster_is_counted_once():
 
 def test_a_higher_rival_is_the_destination_until_the_embargo_ends():
     process = member(1, 9)
+    rivals = process.node._parts.rivals
     process.hears(ack(5), 1.0)
-    rivals, ends = process.node._parts.rivals, embargo_of(process).until
+    ends = embargo_of(process).until
     assert [rivals.destination(now) for now in (ends - 0.1, ends)] == [STRANGER, None]
+
+
+# -- the rules alone
+
+
+class Heard:
+    """The rivals of a member of three, with a record of the contacts that they have the search watch."""
+
+    def __init__(self, *seeds, size=3, **options):
+        self.context = member(size=size, **options).node._context
+        self.context.set_seeds(map(at, seeds))
+        self.context.outbox.drain()
+        self.watched, self.has_forgotten = {}, False
+        self.rivals = Rivals(self.context, self)
+
+    def watch(self, contact, until, now, number=STAND_IN):
+        self.watched[contact] = until - now, number
+
+    def may_add(self, contact):
+        return contact not in self.watched
+
+    def forget_members(self):
+        self.has_forgotten = True
+
+    def hear(self, now=1.0, peer=STRANGER, *, as_seed=False, number=0, size=5, **fields):
+        """Return whether it moves to the rival, which is larger by default."""
+        theirs = ClusterSummary(ELSEWHERE, size, **fields)
+        return self.rivals.on_heard(peer, theirs, now, as_seed=as_seed, number=number)
+
+    def list_probed(self):
+        return [one.to for one in self.context.outbox.drain() if isinstance(one, Send)]
+
+
+@pytest.mark.parametrize(("as_seed", "number"), [(False, STAND_IN), (True, ECHO)])
+def test_a_seed_may_answer_from_another_address(as_seed, number):
+    heard = Heard(1, 8)
+    heard.rivals.unsettle(0.0)
+    assert heard.hear(as_seed=as_seed, number=number_seed(at(8)))
+    assert heard.watched == {STRANGER: (pytest.approx(H), number)}
+
+
+@pytest.mark.parametrize(
+    ("seeds", "peer", "quorum_lost", "number"),
+    [
+        ((1, 8), at(7), False, STAND_IN),
+        ((9,), at(7), False, STAND_IN),
+        ((1,), at(7), False, ECHO),
+        ((1,), at(7), True, STAND_IN),
+        ((1, 8), at(2), False, ECHO),
+    ],
+    ids=["listed", "replaced by an outsider", "replaced by a member", "no quorum", "has joined"],
+)
+def test_a_seed_that_has_answered_for_a_rival_relates_its_members_while_it_is_missed(
+    seeds, peer, quorum_lost, number
+):
+    heard = Heard(1, 8)
+    heard.hear(peer=peer, number=number_seed(at(8)))
+    heard.context.set_seeds(map(at, seeds))
+    heard.context.quorum_lost = quorum_lost
+    heard.hear(2 * H, at(6), as_seed=True)
+    assert heard.watched[at(6)][1] == number
+
+
+@pytest.mark.parametrize("is_named", [False, True], ids=["heard", "named"])
+@pytest.mark.parametrize(
+    ("seeds", "change", "now", "is_related"),
+    [
+        ((1, 8), {}, 2.0, True),
+        ((), {}, 2.0, True),
+        ((1,), {"quorum_lost": True}, 2.0, True),
+        ((1,), {}, 2.0, False),
+        ((1, 8), {"has_discovery": False}, 2.0, False),
+        ((1, 8), {}, 1.0 + H, False),
+    ],
+)
+def test_a_recent_rival_stays_related_while_a_seed_is_missing(seeds, change, now, is_related, is_named):
+    heard = Heard(*seeds)
+    vars(heard.context).update(change)
+    if is_named:
+        heard.rivals.on_notice(EmbargoNotice(5, H, ELSEWHERE, at(7)), 1.0)
+    else:
+        heard.hear(peer=at(7), as_seed=True)
+    assert heard.watched == {at(7): (pytest.approx(H), ECHO)}
+    heard.hear(now)
+    assert (heard.watched.get(STRANGER) == (pytest.approx(H), STAND_IN)) is is_related
+
+
+@pytest.mark.parametrize("reason", ["seed", "missed seed", "successor", "new cluster"])
+def test_a_member_with_a_reason_of_its_own_watches_the_rival_of_a_notice(reason):
+    heard = Heard(1, 8)
+    contact = at(8) if reason == "seed" else STRANGER
+    if reason == "missed seed":
+        heard.hear(-2 * H, at(8), size=1)
+    elif reason == "successor":
+        heard.context.lineage.compare(HERE, ELSEWHERE, (HERE,))
+    elif reason == "new cluster":
+        heard.context.embargo.reset(0.0, recent=True)
+        heard.rivals.unsettle(0.0)
+    heard.list_probed()
+    heard.rivals.on_notice(EmbargoNotice(5, 1.0, ELSEWHERE, contact), 1.0)
+    assert heard.watched[contact] == (pytest.approx(H), STAND_IN)
+    assert (contact in heard.list_probed()) is (reason in ("successor", "new cluster"))
+    heard.hear(2.0, at(6))
+    assert at(6) in heard.watched, "the rival is known"
+
+
+@pytest.mark.parametrize(
+    ("contact", "cluster_id", "now", "is_probed"),
+    [
+        (at(8), ELSEWHERE, 2.0, True),
+        (at(8), ELSEWHERE, 1.0 + H, False),
+        (at(8), FORMER, 2.0, False),
+        (at(0), ELSEWHERE, 2.0, False),
+        (STRANGER, ELSEWHERE, 2.0, False),
+    ],
+)
+def test_a_further_contact_of_a_related_rival_is_probed(contact, cluster_id, now, is_probed):
+    heard = Heard(1, 9)
+    heard.hear()
+    heard.list_probed()
+    heard.rivals.add_contact(contact, cluster_id, now)
+    assert heard.list_probed() == [contact] * is_probed
+
+
+@pytest.mark.parametrize("case", ["moved", "not heard of", "ended", "named"])
+def test_after_a_move_a_member_is_a_link_to_those_that_stay_behind(case):
+    heard = Heard(1, size=PROBED_AT_ONCE + 2)
+    heard.context.options = replace(heard.context.options, cluster_name="shop" * (case == "named"))
+    if case != "not heard of":
+        heard.hear(size=9)
+    if case == "ended":
+        heard.rivals.on_ended()
+    heard.list_probed()
+    heard.rivals.on_joined(ELSEWHERE, 1.0)
+    others = [one for one in heard.context.configuration.endpoints if one != at(0)]
+    assert heard.list_probed() == (others[:PROBED_AT_ONCE] if case == "moved" else [])
+    heard.hear(SETTLED, size=9)
+    assert heard.context.stats["other_clusters_found"] == (
+        2 if case in ("moved", "ended") else case != "named"
+    )
+
+
+@pytest.mark.parametrize(
+    ("former", "has_ended", "seed", "is_split"),
+    [(HERE, False, 1, True), (HERE, True, 1, False), (FORMER, False, 1, False), (HERE, False, 9, False)],
+)
+def test_the_former_cluster_is_related_unless_it_has_ended(former, has_ended, seed, is_split):
+    heard = Heard(seed)
+    heard.context.former_cluster = former
+    if has_ended:
+        heard.rivals.on_ended()
+    heard.rivals.on_heard(STRANGER, ClusterSummary(HERE, 2), 1.0, as_seed=False)
+    assert (heard.has_forgotten, STRANGER in heard.watched) == (is_split, is_split or seed == 9)
+
+
+@pytest.mark.parametrize(
+    ("change", "pauses"),
+    [({}, False), ({"size": 2}, True), ({"recent": False}, True), ({"yields_to": FORMER}, True)],
+)
+def test_a_new_cluster_does_not_wait_again_for_a_lone_founder_that_has_yielded(change, pauses):
+    heard = Heard(1, 9)
+    heard.context.embargo.reset(0.0, recent=True)
+    heard.hear(**{"size": 1, "recent": True, "yields_to": HERE, "quorum_lost": True} | change)
+    assert heard.context.embargo.until == H + pauses
+
+
+@pytest.mark.parametrize("is_recent", [False, True])
+def test_only_a_new_cluster_moves_to_a_mere_contact(is_recent):
+    heard = Heard(1)
+    heard.context.embargo.reset(0.0, recent=is_recent)
+    heard.rivals.unsettle(0.0)
+    assert heard.hear(as_seed=True, number=STAND_IN) is is_recent
+
+
+@pytest.mark.parametrize("is_recent", [False, True])
+def test_after_an_absence_a_member_waits_for_the_leases_of_a_lower_rival(is_recent):
+    process = member(1, 9)
+    process.run_answered(SETTLED)
+    process.hears(ack(2, recent=is_recent), 3 * SETTLED)
+    assert (embargo_of(process).until == 3 * SETTLED + H) is not is_recent
+
+
+@pytest.mark.parametrize(
+    ("lost", "at_time", "moves"), [(True, 19.0, True), (False, 19.0, False), (True, 20.0, False)]
+)
+def test_a_member_does_not_settle_beside_a_cluster_without_a_quorum(lost, at_time, moves):
+    heard = Heard(1, 9)
+    heard.rivals.unsettle(0.0)
+    heard.hear(at_time, size=2, quorum_lost=lost)
+    assert heard.hear(SETTLED + 10) is moves
+
+
+@pytest.mark.parametrize(
+    ("message", "options", "is_reported"),
+    [
+        (ProbeAck(PEER, OTHER, number_seed(PEER), None, 0, 0), {}, True),
+        (ProbeAck(PEER, OTHER, number_seed(PEER), None, 0, 0), {"witness_wait": 10.0}, False),
+        (ProbeAck(PEER, OTHER, 5, None, 0, 0), {}, False),
+        (Probe(PEER, ANY_NODE, 0, ELSEWHERE, 8, 0, 1), {}, True),
+        (Probe(PEER, ANY_NODE, number_seed(at(0)), ELSEWHERE, 8, 0, 1), {}, True),
+        (Probe(PEER, ANY_NODE, 0, ELSEWHERE, 8, 0, 1), {"seed": 2}, False),
+        (Probe(PEER, ANY_NODE, 0, None, 0, 0, 0), {}, False),
+        (Probe(PEER, ANY_NODE, 5, ELSEWHERE, 8, 0, 1), {}, False),
+        (Probe(PEER, OTHER, 0, ELSEWHERE, 8, 0, 1), {}, False),
+    ],
+)
+def test_another_name_is_reported_once_if_a_seed_links_the_clusters(message, options, is_reported):
+    heard = Heard(1, options.get("seed", 0), witness_wait=options.get("witness_wait"))
+    for _ in range(2):
+        heard.rivals.on_other_name(replace(message, cluster_name="other"))
+    assert heard.context.outbox.drain() == [Notify(OtherNameFound(PEER, "other"))] * is_reported
