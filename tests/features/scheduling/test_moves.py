@@ -1,6 +1,7 @@
 """A healthy owner finishes a running job, whoever joins; an owner that stops or is sick does not."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -17,16 +18,17 @@ class Export:
     def __init__(self, network):
         self.network, self.runs, self.ends = network, [], []
 
-    async def app(self, cluster):
-        async def job(tick, token):
-            self.runs.append((cluster, self.network.now))
-            outcome = "cancelled"
-            try:
-                await asyncio.sleep(LONG)
-                outcome = "finished"
-            finally:
-                self.ends.append((outcome, self.network.now))
+    async def job(self, cluster, tick, token):
+        self.runs.append((cluster, self.network.now))
+        outcome = "cancelled"
+        try:
+            await asyncio.sleep(LONG)
+            outcome = "finished"
+        finally:
+            self.ends.append((outcome, self.network.now))
 
+    async def app(self, cluster):
+        job = partial(self.job, cluster)
         async with rapid.schedule(cluster, job, name="export", every=5, max_lateness=600) as self.block:
             await asyncio.Event().wait()
 
@@ -111,3 +113,29 @@ async def test_a_schedule_moves_between_owners_that_cannot_reach_each_other(netw
     assert (outcome, member) == ("finished", new)
     assert old.me in new.view
     assert 0 <= began - ended < 3 * network.settings.lease
+
+
+@virtual(settings=rapid.Settings(lease=4))  # an int, unlike the default
+async def test_behind_a_broken_link_a_schedule_does_not_wait_for_the_job_of_another(network):
+    export, reporters = Export(network), []
+
+    async def app(cluster):
+        async def report(tick, token):
+            reporters.append(cluster)
+
+        async with (
+            rapid.schedule(cluster, report, name="report", every=1, role="owner"),
+            rapid.schedule(cluster, partial(export.job, cluster), name="export", every=1, role="owner"),
+        ):
+            await asyncio.Event().wait()
+
+    await network.start(3)
+    old = await network.add(app=app, votes=False, metadata={"role": "owner"})
+    new = await network.add(app=app, votes=False)
+    await network.until(lambda: export.runs and reporters)
+    network.cut(old, new)
+    network.cut(new, old)
+    await asyncio.gather(old.update(metadata={}), new.update(metadata={"role": "owner"}))
+    await network.until(lambda: new in reporters, timeout=LONG / 3)
+    assert old.me in new.view
+    assert not export.ends
