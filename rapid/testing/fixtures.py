@@ -52,18 +52,14 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, object]:
     """Tell a test in virtual time its seed, and say how to repeat it when it fails."""
     seed: Any = pyfuncitem.callspec.params.get("_rapid_seed") if hasattr(pyfuncitem, "callspec") else None
-    token = chosen_seed.set(seed)
     capture = pyfuncitem.config.pluginmanager.get_plugin("capturemanager")
-    discarding = discard_output.set(getattr(capture, "read_global_capture", lambda: None))
     try:
-        return (yield)
+        with chosen_seed.set(seed), discard_output.set(getattr(capture, "read_global_capture", lambda: None)):
+            return (yield)
     except BaseException as error:
         if seed is not None:
             error.add_note(f"to repeat this run: pytest --rapid-seed {seed} '{pyfuncitem.nodeid}'")
         raise
-    finally:
-        discard_output.reset(discarding)
-        chosen_seed.reset(token)
 
 
 @pytest.fixture

@@ -20,8 +20,6 @@ from rapid._base.concurrency import originals
 from rapid._base.concurrency.originals import RLock, get_ident
 from rapid.errors import StateError
 
-OLDEST_GEVENT = 24
-"""The oldest major version that was tried with patched threads."""
 EXIT_TIMEOUT = 1.0
 """Seconds for which the end of the process waits for the library's threads."""
 
@@ -56,17 +54,12 @@ def has_green_threads() -> bool:
 
 def require_supported() -> None:
     """Raise :class:`StateError` if the process's locks do not work between real threads."""
-    version = getattr(sys.modules.get("gevent"), "__version__", "0")
-    if _is_patched_by_gevent("threading") and int(version.partition(".")[0]) < OLDEST_GEVENT:
-        patch, other = "gevent.monkey.patch_all", "upgrade gevent"
-    elif _is_patched_by_eventlet("thread"):
-        patch, other = "eventlet.monkey_patch", "use gevent"
-    else:
-        return
-    raise StateError(
-        f"{patch}() has replaced the threads of this process, and the library needs a real thread: call"
-        f" {patch}(thread=False), {other}, or run `rapid agent` as a separate process"
-    )
+    if _is_patched_by_eventlet("thread"):
+        raise StateError(
+            "eventlet.monkey_patch() has replaced the threads of this process, and the library needs a real"
+            " thread: call eventlet.monkey_patch(thread=False), use gevent, or run `rapid agent` as a"
+            " separate process"
+        )
 
 
 def is_main_thread() -> bool:

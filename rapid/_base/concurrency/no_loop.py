@@ -1,7 +1,6 @@
 """Refuses blocking calls on a thread that runs an event loop."""
 
-import asyncio
-
+from rapid._base.concurrency.mailbox import find_running_loop
 from rapid.errors import StateError
 
 BUSY = "this call would block the event loop that runs on this thread; use rapid.Cluster in async code"
@@ -9,8 +8,5 @@ BUSY = "this call would block the event loop that runs on this thread; use rapid
 
 def require_no_loop() -> None:
     """Raise StateError on a thread that runs an event loop."""
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return
-    raise StateError(BUSY)
+    if find_running_loop() is not None:
+        raise StateError(BUSY)

@@ -67,11 +67,8 @@ class Environment:
     @contextmanager
     def entered(self) -> Iterator[None]:
         """Run the ``with`` block, and the tasks and callbacks that it creates, in this environment."""
-        token = current.set(self)
-        try:
+        with current.set(self):
             yield
-        finally:
-            current.reset(token)
 
 
 MACHINE = Environment()

@@ -2,8 +2,10 @@
 
 import asyncio
 from collections.abc import Callable
+from concurrent.futures import Future
 from functools import partial
 
+from rapid._base.concurrency.futures import settle, uncancellable_future
 from rapid._base.concurrency.threads import start_application_thread, start_thread
 
 
@@ -14,27 +16,10 @@ async def on_daemon_thread[Result](function: Callable[[], Result], *, of_applica
     ``asyncio.to_thread()`` before the process ends. Cancelling this does not stop the function. Raises
     OSError when no thread can be started. ``of_application`` is for a function that the application gave.
     """
-    loop = asyncio.get_running_loop()
-    answer: asyncio.Future[Result] = loop.create_future()
-
-    def settle(complete: Callable[[], None]) -> None:
-        if not answer.done():
-            complete()
-
-    def call() -> None:
-        complete: Callable[[], None]
-        try:
-            complete = partial(answer.set_result, function())
-        except Exception as error:  # raised again for the caller that awaits the answer
-            complete = partial(answer.set_exception, error)
-        try:
-            loop.call_soon_threadsafe(settle, complete)
-        except RuntimeError:
-            return  # the loop is closed, so nothing awaits the answer
-
+    answer: Future[Result] = uncancellable_future()
     try:
         start = start_application_thread if of_application else start_thread
-        start(call, "rapid-blocking")
+        start(partial(settle, answer, function), "rapid-blocking")
     except RuntimeError as error:  # no more threads
         raise OSError(str(error)) from error
-    return await answer
+    return await asyncio.wrap_future(answer)
