@@ -4,6 +4,7 @@ import argparse
 from pathlib import Path
 
 from rapid.cli.failure import fail
+lazy from rapid.cli.certificate_authority import CertificateAuthority, CertificateError, alternative_names
 
 DAYS_LIMIT = 825
 
@@ -13,7 +14,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Create a certificate for one member, signed by an authority in DIR. The first run creates the"
         " authority, and later ones use it; a second certificate for the same first host replaces the first."
-        " For development only: anybody who can read DIR can pose as any member. Needs the extra 'tls'."
+        " For development only: anybody who can read DIR can pose as any member."
     )
     parser.epilog = "Exit status: 0 on success, 1 on failure, 2 for bad arguments."
     parser.add_argument(
@@ -37,10 +38,6 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
-    try:
-        from rapid.cli.certificate_authority import CertificateAuthority, CertificateError, alternative_names
-    except ImportError as error:
-        return fail("certs", f"the package 'cryptography' cannot be loaded ({error}); reinstall it", 1)
     if not 1 <= args.days <= DAYS_LIMIT:
         return fail("certs", f"--days {args.days}: expected 1 to {DAYS_LIMIT}", 2)
     try:

@@ -96,19 +96,3 @@ def test_a_missing_extra_is_an_import_error_that_can_be_pickled() -> None:
     )
     copy = pickle.loads(pickle.dumps(error))
     assert (str(copy), copy.extra, copy.name) == (str(error), error.extra, error.name)
-
-
-@pytest.mark.parametrize(
-    "arguments",
-    [
-        ("-m", "rapid", "certs", "pki", "--host", "a"),
-        ("-c", "import os, rapid; rapid.TLS.from_secret(os.urandom(32).hex())"),
-        ("-c", "import rapid; rapid.TLS(ca='a', certificate='b', key='c')"),
-    ],
-)
-def test_a_package_that_does_not_load_is_not_called_missing(
-    arguments: tuple[str, ...], tmp_path: Path
-) -> None:
-    (tmp_path / "cryptography.py").write_text("raise ImportError('DLL load failed')")
-    done = run(*arguments, env=environment(tmp_path, ""), directory=tmp_path)
-    assert "cannot be loaded (DLL load failed)" in done.stderr.splitlines()[-1]

@@ -169,7 +169,7 @@ class TLS:
         Raises:
             TLSError: A secret is weak or empty.
         """
-        return _from_secrets("secret", shared.parse_secrets("secret", [secret, *also_accepted]))
+        return _from_secrets(shared.parse_secrets("secret", [secret, *also_accepted]))
 
     @staticmethod
     def from_secret_file(path: str | os.PathLike[str]) -> TLS:
@@ -206,7 +206,7 @@ class TLS:
             raise TLSError(shared.VARIABLE, f"{shared.FILE_VARIABLE} is set too; unset one of them")
         # an empty variable is refused, since a failed `$(cat ...)` must not leave the port open
         if text is not None and not path:
-            return _from_secrets(shared.VARIABLE, shared.parse_secrets(shared.VARIABLE, [text]))
+            return _from_secrets(shared.parse_secrets(shared.VARIABLE, [text]))
         if path is not None:
             return _from_file(shared.FILE_VARIABLE, os.path.expanduser(trim(path)))
         if required:
@@ -269,7 +269,7 @@ class SecretTLS(TLS):
 
 
 def _from_secrets(
-    field: str, secrets: list[bytes], file: str | None = None, fingerprint: Fingerprint = None
+    secrets: list[bytes], file: str | None = None, fingerprint: Fingerprint = None
 ) -> SecretTLS:
     derived = f"<derived from {file or 'a secret'}>"
     return SecretTLS(
@@ -277,7 +277,7 @@ def _from_secrets(
         certificate=derived,
         key=derived,
         server_name=shared.SERVER_NAME,
-        material=Material(*shared.derive_certificates(field, secrets), frozenset([shared.SERVER_NAME])),
+        material=Material(*shared.derive_certificates(secrets), frozenset([shared.SERVER_NAME])),
         file=file,
         fingerprint=fingerprint,
     )
@@ -289,7 +289,7 @@ def _from_file(field: str, given: object) -> SecretTLS:
     fingerprint = _fingerprint(path)
     secrets = shared.read_secrets(field, path)
     # a pipe, as from `<(vault read ...)`, can be read only once
-    return _from_secrets(field, secrets, os.path.abspath(path) if os.path.isfile(path) else None, fingerprint)
+    return _from_secrets(secrets, os.path.abspath(path) if os.path.isfile(path) else None, fingerprint)
 
 
 def load(tls: TLS, *, is_reload: bool = False, may_block: bool = True) -> Material:
@@ -300,10 +300,9 @@ def load(tls: TLS, *, is_reload: bool = False, may_block: bool = True) -> Materi
         return _from_file("secret_file", tls.file).material
     try:
         # they need ssl and cryptography, and members without TLS do without
-        from rapid._member.transport.tls.bundle import Bundle
         from rapid._member.transport.tls.certificates import names_in
     except ImportError as error:
-        why = WITHOUT_SSL if error.name in ("ssl", "_ssl") else shared.describe_import_error(error)
+        why = WITHOUT_SSL if error.name in ("ssl", "_ssl") else error
         raise TLSError("tls", f"certificates cannot be checked: {why}") from error
     ca, certificate, key = before = _read(tls)
     bundle = Bundle(ca, certificate, time.time())

@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 lazy from cryptography import x509
-lazy from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
-lazy from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-lazy from cryptography.hazmat.primitives.serialization import Encoding
+lazy from cryptography.hazmat.primitives import serialization
+lazy from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+lazy from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 lazy from cryptography.x509 import KeyUsage
 lazy from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
@@ -76,19 +76,8 @@ def read_secrets(field: str, path: str) -> list[bytes]:
         raise TLSError(field, f"{path}: {error}; if it is not text, {ADVICE}") from None
 
 
-def describe_import_error(error: ImportError) -> str:
-    return f"the package 'cryptography' cannot be loaded ({error}); reinstall it"
-
-
-def derive_certificates(field: str, secrets: Sequence[bytes]) -> tuple[bytes, bytes, bytes]:
+def derive_certificates(secrets: Sequence[bytes]) -> tuple[bytes, bytes, bytes]:
     """Return, in PEM, an authority for each secret, a new certificate from the first one, and its key."""
-    try:
-        from cryptography.hazmat.primitives import serialization
-        from cryptography.hazmat.primitives.asymmetric import ec, ed25519
-        from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
-    except ImportError as error:
-        raise TLSError(field, describe_import_error(error)) from error
-
     # Members of all releases must derive the same authority: never change these parameters or its name.
     # scrypt slows the guessing of a poor secret, which anyone who has seen a certificate can do offline.
     seeds = [Scrypt(b"rapid-membership authority 1", 32, n=2**14, r=8, p=1).derive(each) for each in secrets]
@@ -119,7 +108,7 @@ def create_key_usage(*, signs: bool, revokes: bool = False) -> KeyUsage:
     )
 
 
-def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) -> bytes:
+def _issue(authority: ed25519.Ed25519PrivateKey, member: ec.EllipticCurvePublicKey | None) -> bytes:
     """Return the certificate of a member's key, or that of the authority itself."""
     # verifiers find an authority by its name, so those of two secrets need different ones
     issuer = f"rapid {hashlib.sha256(authority.public_key().public_bytes_raw()).hexdigest()[:32]}"
@@ -142,7 +131,7 @@ def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) 
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(SERVER_NAME)]), False)
-    return builder.sign(authority, None).public_bytes(Encoding.PEM)
+    return builder.sign(authority, None).public_bytes(serialization.Encoding.PEM)
 
 
 def _split(field: str, value: object) -> list[bytes]:
