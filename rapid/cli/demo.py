@@ -22,7 +22,6 @@ from rapid._tools.bench.machine import read_machine
 from rapid.cli.agreement import summary
 from rapid.cli.display import Display, display_for
 from rapid.cli.failure import fail
-from rapid.errors import RapidError
 from rapid.proto.values import MEMBERS_LIMIT
 
 
@@ -105,7 +104,7 @@ def _check_room(nodes: int) -> str | None:
         return f"a cluster holds at most {MEMBERS_LIMIT:,} members, got {nodes:,}; lower --nodes"
     try:
         machine = read_machine()
-    except (ImportError, OSError, RapidError) as problem:  # the demo itself needs neither psutil nor /proc
+    except (ImportError, OSError) as problem:  # the demo itself needs neither psutil nor /proc
         print(f"rapid demo: warning: cannot check that the processes fit: {problem}", file=sys.stderr)
         return None
     needs = capacity.estimate(peers.named("rapid"), nodes, Layout())

@@ -7,16 +7,17 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, override
+from typing import Any, override
+
+lazy from rich.columns import Columns
+lazy from rich.console import Group, RenderableType
+lazy from rich.live import Live
+lazy from rich.text import Text
 
 from rapid._base.system.processes import is_broken_pipe
 from rapid._tools.agent.fleet import AgentProcess
 from rapid._tools.agent.output import FLUSH, LineWriter
 from rapid._tools.agent.printable import printable
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-    from rich.text import Text
 
 
 def display_for(args: argparse.Namespace) -> Display:
@@ -88,8 +89,6 @@ class Table(Display):
     _STYLES = ("cyan", "green", "magenta", "yellow", "blue")
 
     def __init__(self) -> None:
-        from rich.live import Live
-
         self._agents: Sequence[AgentProcess] = ()
         self._phases: list[str] = []
         self._begun = time.monotonic()
@@ -114,10 +113,6 @@ class Table(Display):
 
     def rendered(self) -> RenderableType:
         """Render the demo's phases, a cell for each process, and the number of processes with each view."""
-        from rich.columns import Columns
-        from rich.console import Group
-        from rich.text import Text
-
         versions: dict[int, Any] = {}
         for agent in self._agents:
             if agent.view is not None and not agent.is_killed:
@@ -130,8 +125,6 @@ class Table(Display):
         return Group(*map(Text, self._phases), cells, *progress)
 
     def _cell(self, agent: AgentProcess) -> Text:
-        from rich.text import Text
-
         name = printable(agent.endpoint or "starting")
         if agent.is_killed:
             return Text(f"{name:<15} {'killed':<13}", style="red strike")

@@ -2,7 +2,10 @@
 
 from math import nan
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy from matplotlib import rc_context
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
 
 from rapid.errors import RapidError
 from rapid.simulation.errors import ScenarioError
@@ -11,10 +14,6 @@ from rapid.simulation.studies.costs import Cost
 from rapid.simulation.studies.growth import Bootstrap, exponents
 from rapid.simulation.studies.load import Load
 from rapid.simulation.studies.spectrum import PAPER_BOUND, Spectrum
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
 
 def check(file: Path) -> None:
@@ -141,15 +140,12 @@ def _set_axis(panel: Axes, values: list[int], label: str = "members", base: int 
 
 def _create_figure(width: float = 1, height: float = 1) -> Figure:
     try:
-        from matplotlib.figure import Figure
+        return Figure(figsize=(width, height), layout="constrained")
     except ImportError as absent:
         raise RapidError("a plot needs matplotlib: pip install 'rapid-membership[analysis]'") from absent
-    return Figure(figsize=(width, height), layout="constrained")
 
 
 def _save(figure: Figure, file: Path) -> None:
-    from matplotlib import rc_context
-
     is_svg = file.suffix.lower() == ".svg"
     # the same data gives the same bytes, and letters stay text
     with rc_context({"svg.hashsalt": "rapid", "svg.fonttype": "none"}):

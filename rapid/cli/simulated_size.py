@@ -1,6 +1,5 @@
 """Checks that a simulated cluster fits into memory. The size limit of real clusters does not apply."""
 
-from rapid.errors import RapidError
 lazy from rapid._tools.bench.machine import read_machine
 
 MEMBER_BYTES = 250
@@ -11,7 +10,7 @@ def check_size(nodes: int) -> str | None:
     """Return why so many members cannot be simulated on this machine, or None."""
     try:
         machine = read_machine()
-    except ImportError, OSError, RapidError:  # a simulation needs neither psutil nor /proc
+    except ImportError, OSError:  # a simulation needs neither psutil nor /proc
         return None
     memory = max(machine.memory, machine.available)  # the second includes swap
     if nodes * MEMBER_BYTES <= memory:

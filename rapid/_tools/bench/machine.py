@@ -12,18 +12,15 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
-from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+
+lazy import psutil
 
 from rapid._base.system import name_system
 from rapid._base.system.processes import read_descriptor_limits
 from rapid._tools.bench import meter
 from rapid._tools.bench.meter import Moment, Usage
-from rapid.errors import RapidError
-
-if TYPE_CHECKING:
-    import psutil
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +44,7 @@ class Description(NamedTuple):
 
 
 def read_machine() -> Machine:
-    """Return what this process and its children may use. Raises RapidError if it lacks psutil."""
+    """Return what this process and its children may use."""
     descriptors = read_descriptor_limits()[1]
     if sys.platform == "linux":
         lines = map(str.split, Path("/proc/meminfo").read_text().splitlines())
@@ -59,10 +56,6 @@ def read_machine() -> Machine:
             min([sizes["MemAvailable:"], *limits]) + sizes["SwapFree:"],
             descriptors,
         )
-    if find_spec("psutil") is None:
-        raise RapidError(f"measuring on {name_system()} needs the package 'psutil'; pip install psutil")
-    import psutil
-
     # macOS and Windows enlarge their swap on demand, so other programs make room
     memory = psutil.virtual_memory().total
     return Machine(os.cpu_count() or 1, memory, memory, descriptors)
@@ -102,8 +95,6 @@ def measure(name: str, groups: Iterable[int], *, memory: bool = False) -> Moment
     """Measure these children of this process, each with its descendants, and the machine's counters."""
     if sys.platform == "linux":
         return meter.measure(name, groups, memory=memory)
-    import psutil
-
     total, own = psutil.cpu_times(), sum(os.times()[:2])
     busy = total.user + total.system + getattr(total, "nice", 0.0)
     wanted, usage = set(groups), dict[int, Usage]()

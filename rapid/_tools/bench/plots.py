@@ -5,7 +5,11 @@ import statistics
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import cycle
 from textwrap import fill
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
+
+lazy from matplotlib import rc_context
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
 
 from rapid._tools.bench.experiments import COLD, NOISE, START
 from rapid._tools.bench.published import cite
@@ -16,10 +20,6 @@ from rapid._tools.bench.store import OK
 from rapid._tools.bench.tables import find_title
 from rapid._tools.bench.trial import FAULTY
 from rapid.errors import MissingExtraError
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
 
 class Plot(NamedTuple):
@@ -327,16 +327,13 @@ def _time_axis(panel: Axes, times: list[float]) -> None:
 def create_figure(width: float, height: float) -> Figure:
     """Return an empty figure of this size in inches."""
     try:
-        from matplotlib.figure import Figure
+        return Figure(figsize=(width, height), layout="constrained")
     except ImportError as absent:
         raise MissingExtraError("a report", "bench", "matplotlib") from absent
-    return Figure(figsize=(width, height), layout="constrained")
 
 
 def render_svg(figure: Figure) -> str:
     """Return the ``svg`` element of a figure."""
-    from matplotlib import rc_context
-
     text = io.StringIO()
     # reproducible output, with text kept as text
     with rc_context({"svg.hashsalt": "rapid", "svg.fonttype": "none"}):

@@ -6,12 +6,13 @@ import time
 from collections.abc import Iterable, Iterator
 from importlib.util import find_spec
 from types import TracebackType
-from typing import TYPE_CHECKING, Self, TextIO
+from typing import Self, TextIO
+
+lazy from rich.console import Console
+lazy from rich.progress import BarColumn, MofNCompleteColumn, TextColumn, TimeElapsedColumn
+lazy from rich.progress import Progress as Bars
 
 from rapid._base.system.processes import is_broken_pipe
-
-if TYPE_CHECKING:
-    from rich.progress import Progress as Bars
 
 QUIET = 2.0
 """Seconds between progress lines when standard error is not a terminal."""
@@ -95,10 +96,6 @@ def followed[T](results: Iterable[T], total: int, what: str) -> Iterator[T]:
 
 
 def _bars() -> Bars:
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, TextColumn, TimeElapsedColumn
-    from rich.progress import Progress as Bars
-
     text = TextColumn("{task.description}", markup=False)
     columns = (text, BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     # standard output is not redirected, so that results can be piped while the bars show
