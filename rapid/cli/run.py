@@ -13,7 +13,6 @@ from contextlib import suppress
 
 from rapid._member.configuration.sources import written_in
 from rapid._member.parsing import duration
-from rapid._tools.agent.address import ADMIN
 from rapid._tools.agent.agent_config import configured
 from rapid._tools.agent.command.shard_list import parse_shards
 from rapid._tools.agent.log_lines import printed_log
@@ -69,19 +68,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="time between SIGTERM and SIGKILL at a planned stop or move (default: 10)",
     )
-    agent._configure_member(parser)
-    agent._configure_seeds(parser.add_mutually_exclusive_group())
-    parser.add_argument(
-        "--admin",
-        nargs="?",
-        const=ADMIN,
-        default=argparse.SUPPRESS,
-        metavar="[HOST:]PORT",
-        help=f"serve the agent's admin endpoint, by default at {ADMIN}. Needs the extra 'agent'",
-    )
-    parser.add_argument(
-        "--config", metavar="FILE", help="a TOML file with further options (default: RAPID_CONFIG)"
-    )
+    agent.configure_fields(parser)
     parser.add_argument("program", nargs=argparse.REMAINDER, metavar="COMMAND", help="the command to run")
 
 

@@ -4,6 +4,7 @@ import argparse
 import dataclasses
 import json
 import os
+from collections.abc import Callable
 
 import pytest
 
@@ -30,6 +31,7 @@ from rapid._tools.agent.log_lines import printed_log
 from rapid._tools.agent.reports import Report, as_alert, as_report, as_text, is_news, now
 from rapid.cli import COMMANDS, main
 from rapid.cli.agent import configure, given
+from rapid.cli.run import configure as configure_run
 from rapid.detection.alert import Alert, Status
 from rapid.testing import virtual
 from tests.support.processes import run_python
@@ -124,13 +126,12 @@ def test_bad_values_are_named_in_one_line(
     assert said.count("\n") == 1
 
 
-@pytest.mark.parametrize("field", [field.name for field in dataclasses.fields(AgentConfig)])
-def test_every_field_is_an_argument(field: str) -> None:
-    parser = argparse.ArgumentParser()
-    configure(parser)
+@pytest.mark.parametrize("declare", [configure, configure_run])
+def test_every_field_is_an_argument(declare: Callable[[argparse.ArgumentParser], None]) -> None:
+    declare(parser := argparse.ArgumentParser())
     kept_from_the_list_of_processes = {"admin_token", "secret"}
-    found = {action.dest for action in parser._actions}
-    assert (field in found) != (field in kept_from_the_list_of_processes)
+    fields = {field.name for field in dataclasses.fields(AgentConfig)}
+    assert fields - {action.dest for action in parser._actions} == kept_from_the_list_of_processes
 
 
 @pytest.mark.parametrize(
