@@ -32,6 +32,26 @@ def find_warnings(network, words):
     return [one.fields for one in network.events if words in one.event]
 
 
+@pytest.mark.parametrize("kind", [as_shard, as_singleton, as_tick, as_lock])
+@virtual
+async def test_the_tasks_that_gather_leaves_at_an_error_end_with_the_work(network, kind):
+    member, tasks = await network.add(), []
+
+    async def fail():
+        raise OSError
+
+    async def body():
+        tasks.append(asyncio.create_task(forever()))
+        await asyncio.gather(tasks[-1], fail())
+
+    block = asyncio.create_task(kind(member, body))
+    await network.until(lambda: tasks)
+    await asyncio.sleep(0.2)
+    block.cancel()
+    await asyncio.gather(block, return_exceptions=True)
+    assert all(task.cancelled() for task in tasks)
+
+
 # tasks that the work's timers create later
 
 
