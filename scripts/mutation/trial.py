@@ -8,6 +8,7 @@ those that have killed most for their time.
 import gc
 import importlib
 import inspect
+import json
 import mmap
 import os
 import pickle
@@ -19,12 +20,12 @@ import traceback
 from bisect import bisect
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, islice
+from tempfile import TemporaryFile
 from textwrap import indent
 from types import CodeType, ModuleType
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 import pytest
 from _pytest.python import DirectParamFixtureDef
@@ -58,7 +59,7 @@ class _Test(NamedTuple):
     seconds: float
     number: int
     name: str
-    lines: set[int]
+    lines: list[int]
     """The lines of the module that it runs."""
 
 
@@ -100,13 +101,12 @@ class _Trial:
             raise TrialError("some tests could not be collected")
         module, items = importlib.import_module(self._name), session.items
         gc.freeze()  # a collection in a fork would copy all pages
-        tests = _fork(partial(self._trace, module, items))
-        if tests is None:
-            raise TrialError("the tests have ended without a result")
+        tests = self._survey(module, items)
         kills = defaultdict[str, Counter[int]](Counter)
         for variant in self._variants:
             killer, counts = self._earlier.get(variant.key), kills[variant.mutant.function]
-            reaching = [test for test in tests if not test.lines.isdisjoint(variant.lines)]
+            lines = set(variant.lines)
+            reaching = [test for test in tests if not lines.isdisjoint(test.lines)]
             del reaching[bisect([*accumulate(test.seconds for test in reaching)], self._budget) :]
             reaching.sort(
                 key=lambda test: (test.name != killer, test.seconds / (1 + 9 * counts[test.number]))
@@ -128,9 +128,18 @@ class _Trial:
             self._run(items[test.number])
         return True
 
-    def _trace(self, module: ModuleType, items: list[pytest.Function]) -> list[_Test]:
+    def _survey(self, module: ModuleType, items: list[pytest.Function]) -> list[_Test]:
         """Run the tests without a mutant, and return those that are fast enough, the fastest first."""
-        tests, lines, monitoring = [], set[int](), sys.monitoring
+        with TemporaryFile(buffering=0) as log:
+            self._running[0] = -1
+            while self._running[0] + 1 < len(items):  # a slow test ends the fork
+                _fork(partial(self._trace, module, items, log))
+            log.seek(0)
+            return sorted(_Test(*json.loads(line)) for line in log.read().splitlines())
+
+    def _trace(self, module: ModuleType, items: list[pytest.Function], log: BinaryIO) -> None:
+        """Run the remaining tests, and log the time and the lines of each."""
+        lines, monitoring = set[int](), sys.monitoring
 
         def note(code: CodeType, line: int) -> object:
             lines.add(line)
@@ -146,17 +155,16 @@ class _Trial:
         monitoring.register_callback(TOOL, monitoring.events.LINE, note)
         monitoring.register_callback(TOOL, monitoring.events.PY_START, watch)
         monitoring.set_events(TOOL, monitoring.events.PY_START)
-        signal.signal(signal.SIGPROF, lambda *_: pytest.skip("too slow"))
-        for number, item in enumerate(items):
+        for number, item in islice(enumerate(items), self._running[0] + 1, None):
+            self._running[0], began = number, time.process_time()
             monitoring.restart_events()
-            began = time.process_time()
-            with suppress(pytest.skip.Exception):
-                signal.setitimer(signal.ITIMER_PROF, self._budget / 3)
-                self._run(item)
-                if signal.setitimer(signal.ITIMER_PROF, 0)[0]:
-                    tests.append(_Test(time.process_time() - began, number, item.nodeid, set(lines)))
+            signal.setitimer(signal.ITIMER_PROF, self._budget / 3)
+            self._run(item)
+            signal.setitimer(signal.ITIMER_PROF, 0)
+            log.write(
+                json.dumps([time.process_time() - began, number, item.nodeid, [*lines]]).encode() + b"\n"
+            )
             lines.clear()
-        return sorted(tests)
 
     def _run(self, item: pytest.Function) -> None:
         """Run a test, without pytest if possible: its protocol takes ten times as long as most tests."""
@@ -164,7 +172,7 @@ class _Trial:
             runtestprotocol(item, log=False, nextitem=None)
             return
         try:
-            item.obj(**item.callspec.params if hasattr(item, "callspec") else {})
+            item.obj(**_get_parameters(item))
         except pytest.skip.Exception:
             pass
         except BaseException as error:
@@ -176,14 +184,15 @@ class _Trial:
         os._exit(0)  # a report would take longer than most tests
 
 
+def _get_parameters(item: pytest.Function) -> dict[str, object]:
+    return item.callspec.params if hasattr(item, "callspec") else {}
+
+
 def _is_plain(item: pytest.Function) -> bool:
     """Return whether a test needs only its parameters. The fixtures of all tests clean up, as a fork does."""
-    info = item._fixtureinfo
-    if (
-        inspect.iscoroutinefunction(item.obj)
-        or item.get_closest_marker("skipif")
-        or "request" in info.argnames
-    ):
+    info, parameters = item._fixtureinfo, _get_parameters(item)
+    is_special = inspect.iscoroutinefunction(item.obj) or item.get_closest_marker("skipif")
+    if is_special or parameters.keys() != set(info.argnames):
         return False
     return all(
         isinstance(last, DirectParamFixtureDef) if name in info.argnames else last.baseid in ("", "tests")
