@@ -12,6 +12,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.epoch.quorum_check import MOST_POSTPONEMENTS, NAMED_VOTERS, QuorumCheck, State
+from rapid.protocol.epoch.random_sync import SAMPLE
 from rapid.protocol.messages import Probe
 from rapid.protocol.outputs import VotersMissing
 from rapid.settings import Settings
@@ -145,7 +146,7 @@ def test_while_the_quorum_is_lost_members_that_seem_to_have_failed_are_asked_as_
     checked.check.doubt(0.0)
     checked.run(TIMEOUT)
     assert checked.check.lost
-    assert not checked.exchanged, "nobody seems to be left"
+    assert (checked.exchanged, checked.check.silent) == ([], {}), "nobody seems to be left"
     checked.alive = set(checked.others)
     checked.run(2 * TIMEOUT)
     assert {endpoint for _, endpoint in checked.exchanged} == checked.alive
@@ -232,6 +233,31 @@ def test_a_member_without_a_quorum_names_the_missing_voters(size, silent, report
     assert checked.check.find_missing(checked.detector, LAN.probe_timeout) == expected
 
 
+@pytest.mark.parametrize("cause", ["doubt", "unreachable", "minority"])
+def test_answers_from_before_a_check_do_not_count_in_it(cause) -> None:
+    checked = Checked(alive=3 if cause == "minority" else 9)
+    checked.check.classic_round(0.0)
+    if cause == "minority":
+        checked.check.unreachable(checked.others, 0.0)
+    checked.run(TIMEOUT)
+    checked.alive = set(checked.others[3:6] if cause == "minority" else ())
+    if cause == "doubt":
+        checked.check.doubt(TIMEOUT)
+    else:
+        checked.check.unreachable(checked.others, TIMEOUT)
+    for timeouts in range(2, 6):
+        checked.run(timeouts * TIMEOUT)
+        assert checked.check.lost
+
+
+def test_overload_does_not_postpone_the_return_of_the_quorum() -> None:
+    checked = Checked(3, alive=2)
+    queue_up(checked.delays, 1.0, 0.0)
+    checked.check.unreachable(checked.others, 0.0)
+    checked.run(TIMEOUT)
+    assert not checked.check.lost
+
+
 # -- proposals
 
 
@@ -249,10 +275,13 @@ def test_a_proposal_that_is_not_decided_in_time_loses_the_quorum_and_no_answer_r
 
 def test_a_proposal_leaves_an_earlier_check_its_time() -> None:
     checked = Checked()
+    checked.report(*checked.others[1:])
     checked.check.doubt(0.0)
     checked.check.on_proposed(TIMEOUT - 1.0)
     checked.run(TIMEOUT)
     assert checked.check.lost
+    checked.run(2 * TIMEOUT)
+    assert {voter for _, voter in checked.exchanged} == {at(1)}, "the failing ones cannot help to decide"
 
 
 def test_answers_do_not_restore_the_quorum_while_a_proposal_is_undecided() -> None:
@@ -406,7 +435,8 @@ def test_the_end_of_one_voter_does_not_restore_the_quorum() -> None:
     check.await_majority(0.0)
     check.on_ended({OTHER})
     check.confirm(1.0)
-    assert check.lost
+    check.on_ended({one.node_id for one in configuration(10).members})
+    assert check.awaits_majority
 
 
 @pytest.mark.parametrize("votes", [True, False])
@@ -454,6 +484,10 @@ def test_a_non_voter_ends_its_backoff_when_a_peer_has_regained_the_quorum() -> N
     assert checked.check.due == due, "that one has never doubted"
     checked.check.on_told(at(1), now, lost=False)
     assert checked.check.due == now + LAN.probe_interval
+    checked.run(now + 2 * LAN.probe_interval)
+    due = checked.check.due
+    checked.check.on_told(at(1), now + 2 * LAN.probe_interval, lost=False)
+    assert checked.check.due == due, "that is no news"
 
 
 def test_a_voter_without_a_quorum_asks_less_often() -> None:
@@ -529,9 +563,18 @@ def test_the_subjects_stand_for_the_majority_only_while_few_members_fail(removed
     assert (timeouts_until_lost(checked, Cut.of(gone), checked.view.subjects(at(0))) > 1) is waits
 
 
+@pytest.mark.parametrize(("size", "non_voter"), [(SAMPLE, 0), (60, 59)])
+def test_the_subjects_stand_for_the_majority_only_where_many_members_all_vote(size, non_voter) -> None:
+    checked = Checked(size, non_voter=non_voter)
+    subjects = [*dict.fromkeys(checked.view.subjects(at(0)))]
+    cut = Cut.of(Removal(one.endpoint, one.node_id) for one in map(checked.view.member, subjects[:2]))
+    assert timeouts_until_lost(checked, cut, subjects[2:]) == 1
+
+
 def test_behind_queues_a_member_keeps_the_quorum_until_they_drain():
     checked = Checked(60)
     queue_up(checked.delays, 1.0, 0.0)
+    checked.check.on_proposed(0.0)
     checked.check.doubt(0.0)
     checked.run(4 * TIMEOUT)
     assert not checked.check.lost

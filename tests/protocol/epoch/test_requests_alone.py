@@ -80,7 +80,7 @@ def test_only_new_requests_prolong_the_wait_and_only_up_to_a_limit():
     assert voter.wait_after(request(2), now=1.45) == LAN.batch_max_delay - 0.45
     voter.on_flood(2.0)
     assert voter.wait_after(now=1.9) == 0.1
-    assert voter.choose(None, (), 1.9) is None
+    assert voter.wait_after(now=1.9, own=None) == 0
 
 
 def test_a_busy_and_distant_voter_waits_longer():
@@ -103,6 +103,7 @@ def test_a_busy_and_distant_voter_waits_longer():
 def test_a_voter_waits_for_each_earlier_voter_that_is_not_reported(reported, earlier):
     view = SMALL.apply(Cut.of(updated=[replace(SMALL.member(SMALL.voters[9]), votes=False)]))
     voter = Voter(view, index=3)
+    voter.on_flood(1.0)
     assert voter.wait_after() == 0, "nobody has asked"
     for number in reported:
         voter.detector.add(Alert(None, view.member(SMALL.voters[number]), Status.DOWN, 1))

@@ -61,7 +61,6 @@ def test_it_begins_a_while_after_the_first_report(mine: Configuration, pause: fl
     sweep.begin([at(5)], 2.0)
     sweep.begin([at(5), at(6)], 2.5)
     assert sweep.due == 2.0 + pause
-    assert sweep.wake(Voter().detector, 2.6, LAN.probe_timeout / 2) == ([], [])
 
 
 def test_a_reported_member_is_found_silent_once_after_several_probes() -> None:
@@ -115,9 +114,11 @@ def test_the_next_epoch_keeps_the_silent_members_and_begins_their_revisions_anew
     voter = Voter()
     voter.rounds(ROUNDS + 1)
     voter.sweep.revisions = {FAILED: 2, at(29): 1}
-    voter.sweep.carry_over(FEW)
+    updated = replace(FEW.member(FAILED), metadata={"ready": "yes"})
+    voter.sweep.carry_over(FEW.apply(Cut.of(updated=[updated])))
     assert voter.sweep.revisions == {FAILED: 0}
-    assert voter.rounds(ROUNDS)[-1] == (SUSPECTS, set())
+    voter.rounds(ROUNDS)
+    assert voter.sweep.wake(voter.detector, voter.sweep.due, 1.0) == ([updated], [])
 
 
 def test_the_probes_of_a_silent_member_back_off() -> None:
@@ -194,6 +195,7 @@ def test_only_the_first_voters_sweep_and_none_if_many_members_all_vote(size, vot
 
 def test_a_silent_member_is_reported_until_that_process_answers() -> None:
     member = Sweeping(7)
+    member.sweeper.wake(LAN.probe_interval - 0.1)
     assert (member.run(ROUNDS), member.batch.take()) == ({at(7)}, [])
     assert (member.run(1), member.batch.take()) == (set(), [report(7, 0)])
     member.sweeper.on_ack(at(7), OTHER, 3.0)

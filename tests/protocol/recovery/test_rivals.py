@@ -174,10 +174,10 @@ def test_a_notice_of_a_stranger_stops_nothing():
 
 
 def test_a_member_does_not_settle_in_a_cluster_under_an_embargo():
-    process = member(1, 9)
-    process.hears(notice(EmbargoNotice(5, H)), SETTLED - 1)
-    process.hears(ack(5), SETTLED + 1)
-    assert process.node.joining_id is not None
+    heard = Heard(1, 9)
+    heard.rivals.unsettle(0.0)
+    heard.rivals.on_notice(EmbargoNotice(5, H), SETTLED - 1)
+    assert heard.hear(SETTLED + 1)
 
 
 def test_during_an_embargo_a_member_neither_asks_nor_grants_nor_accepts_a_lease():
@@ -345,6 +345,8 @@ def test_a_higher_rival_is_the_destination_until_the_embargo_ends():
     process.hears(ack(5), 1.0)
     ends = embargo_of(process).until
     assert [rivals.destination(now) for now in (ends - 0.1, ends)] == [STRANGER, None]
+    rivals.on_joined(ELSEWHERE, 1.0)
+    assert rivals.destination(1.0) is None
 
 
 # -- the rules alone
@@ -556,3 +558,32 @@ def test_another_name_is_reported_once_if_a_seed_links_the_clusters(message, opt
     for _ in range(2):
         heard.rivals.on_other_name(replace(message, cluster_name="other"))
     assert heard.context.outbox.drain() == [Notify(OtherNameFound(PEER, "other"))] * is_reported
+
+
+def test_a_known_rival_stops_the_work_but_only_a_reason_keeps_it_known():
+    heard = Heard(1)
+    heard.rivals.unsettle(0.0)
+    heard.hear(as_seed=True, number=STAND_IN)
+    assert not heard.hear(2.0, at(8)), "it has no invitation"
+    assert (heard.context.embargo.until, heard.watched[at(8)]) == (2.0 + H, (pytest.approx(H - 1), ECHO))
+    heard.rivals.on_notice(EmbargoNotice(5, 1.0, ELSEWHERE, at(8)), 2.0)
+    assert heard.watched[at(8)] == (pytest.approx(H - 1), ECHO), "it is watched already"
+
+
+@pytest.mark.parametrize("as_seed", [False, True])
+def test_a_seed_in_another_cluster_is_told_of_the_relation_unless_it_knows(as_seed):
+    heard = Heard(1, 9)
+    heard.hear(size=2, as_seed=as_seed)
+    assert heard.list_probed() == ([] if as_seed else [STRANGER])
+
+
+@pytest.mark.parametrize("case", ["replaced", "new"])
+def test_a_replaced_cluster_is_not_reported_nor_is_any_by_a_new_cluster_at_first(case):
+    heard = Heard(1)
+    heard.context.lineage.enter(HERE, [ELSEWHERE] * (case == "replaced"))
+    heard.context.embargo.reset(0.0, recent=case == "new")
+    heard.hear()
+    assert not heard.context.stats["other_clusters_found"]
+    for _ in range(2):
+        heard.rivals.report(STRANGER, ClusterSummary(ELSEWHERE, 5), 1.0, merging=True)
+    assert heard.context.stats["other_clusters_found"] == 2, "each merge is"
