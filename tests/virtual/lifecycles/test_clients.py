@@ -304,6 +304,17 @@ async def test_a_client_stays_with_its_cluster_when_its_seed_founds_another(netw
     assert agree(others, [client])
 
 
+@virtual
+async def test_a_client_returns_to_an_earlier_cluster_whose_view_has_not_changed(network):
+    blue, green = [await network.add(network.address(), seeds=[]) for _ in range(2)]
+    seeds = [blue.endpoint]
+    (client,) = await add_clients(network, 1, seeds=seeds.copy)
+    for old, new in ((blue, green), (green, blue)):
+        seeds[:] = [new.endpoint]
+        with network.isolate(old):
+            await network.until(lambda: agree([new], [client]), 30)  # noqa: B023 - awaited here
+
+
 @virtual(seeds=2)
 async def test_a_client_goes_with_its_server_into_the_cluster_that_it_merges_with(network):
     servers = await network.start(3, cluster_name="shop")
