@@ -62,7 +62,7 @@ class Entry[Value]:
         self._member = member
 
     def is_due(self) -> bool:
-        """Return whether to close the object now. One that is backing off has no request to finish."""
+        """Return whether to close the object now. One that only backs off has no request to finish."""
         return not self.is_current and (self._ends <= clock() or is_backing_off(self.value))
 
     def _is_outdated_by(self, member: Member) -> bool:

@@ -3,6 +3,7 @@
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 
 import aiohttp
@@ -12,6 +13,7 @@ import httpx2
 import pytest
 
 import rapid
+from rapid._member.runtime.pool_closing import TRANSIENT_FAILURE
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -25,7 +27,7 @@ class Backend:
     """A member whose servers accept requests and answer none, as on a frozen host."""
 
     def __init__(self):
-        self.arrived, self.released = 0, asyncio.Event()
+        self.arrived, self.released, self.grpc = 0, asyncio.Event(), grpc.aio.server()
 
     async def hold(self, *_):
         self.arrived += 1
@@ -44,8 +46,8 @@ class Backend:
 
 @asynccontextmanager
 async def serve(seed):
-    backend, server = Backend(), grpc.aio.server()
-    methods = {"Hold": grpc.stream_stream_rpc_method_handler(backend.hold)}
+    server = (backend := Backend()).grpc
+    methods = {"Hold": grpc.stream_unary_rpc_method_handler(backend.hold)}
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Shop", methods)])
     target = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()
@@ -75,6 +77,16 @@ async def collect_errors(requests):
         return await asyncio.gather(*requests, return_exceptions=True)
 
 
+@dataclass(slots=True)
+class Wrapper:
+    """An application's class around a library's object, such as a stub with its channel."""
+
+    inner: object
+
+    def __getattr__(self, name):
+        return getattr(self.inner, name)
+
+
 def connect_httpx(kind, library):
     limits = library.Limits(max_connections=LIMIT)
     return lambda member: kind(base_url=member.metadata["url"], limits=limits, timeout=None, trust_env=False)
@@ -93,24 +105,26 @@ def connect_aiohttp(member):
     ],
     ids=["httpx", "httpx2", "aiohttp"],
 )
-@pytest.mark.parametrize("method", ["get", "post"])
-async def test_http_requests_fail_whether_sent_or_queued(pair, connect, error, method):
+@pytest.mark.parametrize(("method", "wrap"), [("get", lambda one: one), ("post", Wrapper)])
+async def test_http_requests_fail_whether_sent_or_queued(pair, connect, error, method, wrap):
     cluster, backend = pair
-    async with cluster.pool(connect, role="web") as pool:
+    async with cluster.pool(lambda member: wrap(connect(member)), role="web") as pool:
         requests = [asyncio.ensure_future(getattr(pool.pick(), method)("/")) for _ in range(REQUESTS)]
         await backend.fail_after(LIMIT)
         errors = await collect_errors(requests)
     assert all(isinstance(one, error) for one in errors), errors
 
 
-class Wrapper:
-    """What an application writes to keep a stub with its channel."""
+async def test_a_transport_that_objects_share_works_after_one_is_closed(pair):
+    def connect(member):
+        return httpx.AsyncClient(base_url=member.metadata["url"], transport=transport, trust_env=False)
 
-    def __init__(self, channel):
-        self.channel = channel
-
-    def __getattr__(self, name):
-        return getattr(self.channel, name)
+    (cluster, backend), transport = pair, httpx.AsyncHTTPTransport()
+    backend.released.set()
+    for _ in range(2):
+        async with cluster.pool(connect, role="web") as pool:
+            with pytest.raises(httpx.RemoteProtocolError):  # it was connected
+                await pool.pick().get("/")
 
 
 def connect_grpc(member, library=grpc.aio):
@@ -186,6 +200,34 @@ async def test_requests_on_threads_fail(connect, ask, error, sent):
     assert all(isinstance(one, error) for one in errors), errors
 
 
+async def call_grpc(channel, method):
+    """Return the status code of a call on a channel of either kind."""
+    call = partial(channel.unary_unary(method), b"", timeout=30)
+    try:
+        await (call() if isinstance(channel, grpc.aio.Channel) else asyncio.to_thread(call))
+    except grpc.RpcError as error:  # pytest.raises would keep the call, and the call its back-off
+        return error.code()
+    return grpc.StatusCode.OK
+
+
+@pytest.mark.parametrize("library", [grpc.aio, grpc], ids=["aio", "threads"])
+async def test_a_call_finishes_on_a_server_that_has_left_and_stopped_listening(pair, library, monkeypatch):
+    monkeypatch.setattr("rapid._member.runtime.pool.INTERVAL", 0.01)
+    cluster, backend = pair
+    async with cluster.pool(partial(connect_grpc, library=library), role="web") as pool:
+        running = asyncio.create_task(call_grpc(channel := pool.pick(), "/Shop/Hold"))
+        await until(lambda: backend.arrived)
+        stopping = asyncio.create_task(backend.grpc.stop(60))
+        while channel._channel.check_connectivity_state(True) != TRANSIENT_FAILURE:
+            await call_grpc(channel, "/Shop/Unknown")
+        await backend.member.leave()
+        await until(lambda: not pool)
+        await asyncio.sleep(0.2)  # in which the pool must not close it
+        backend.released.set()
+        assert await running is grpc.StatusCode.OK
+        await stopping
+
+
 @pytest.mark.parametrize("library", [grpc.aio, grpc], ids=["aio", "threads"])
 async def test_a_recovered_member_does_not_inherit_the_back_off_of_its_old_channel(library):
     class Channel(Wrapper):
@@ -195,14 +237,7 @@ async def test_a_recovered_member_does_not_inherit_the_back_off_of_its_old_chann
 
         def close(self):
             closed.append(self)
-            return self.channel.close()
-
-    async def ask():
-        call = partial(pool.pick().unary_unary("/Shop/Unknown"), b"", timeout=30)
-        try:
-            await (call() if library is grpc.aio else asyncio.to_thread(call))
-        except grpc.RpcError as error:  # pytest.raises would keep the call, and the call its back-off
-            return error.code()
+            return self.inner.close()
 
     target, server, closed, is_up = f"127.0.0.1:{free_port()}", grpc.aio.server(), [], True
     check = rapid.SelfCheck(lambda: is_up, interval=0.2)
@@ -211,12 +246,12 @@ async def test_a_recovered_member_does_not_inherit_the_back_off_of_its_old_chann
         cluster.pool(Channel) as pool,
     ):
         await until(lambda: pool)
-        assert await ask() is grpc.StatusCode.UNAVAILABLE
+        assert await call_grpc(pool.pick().inner, "/Shop/Unknown") is grpc.StatusCode.UNAVAILABLE
         is_up = False
         await until(lambda: closed)
         server.add_insecure_port(target)
         await server.start()
         is_up = True
         await until(lambda: pool)
-        assert await ask() is grpc.StatusCode.UNIMPLEMENTED
+        assert await call_grpc(pool.pick().inner, "/Shop/Unknown") is grpc.StatusCode.UNIMPLEMENTED
     await server.stop(0)
