@@ -9,11 +9,12 @@ from contextlib import ExitStack, contextmanager
 from functools import cache
 from pkgutil import resolve_name
 from typing import Any
+from unittest.mock import patch
 
 from rapid._base.grpc_import import grpc
 from rapid._base.log import log
 from rapid._member.process.environment import environment
-from rapid.testing.engine.escapes import refuse, replaced
+from rapid.testing.engine.escapes import refuse
 
 # Patch the classes, because programs import functions such as insecure_channel() by name.
 _ENTRANCES = {
@@ -29,7 +30,7 @@ def refusing_grpc() -> Iterator[None]:
     """Refuse the channels, calls and servers of gRPC in virtual processes. Other threads may use them."""
     with ExitStack() as patches:
         for owner, name, how in _list_entrances():
-            patches.enter_context(replaced(owner, name, _guard(vars(owner)[name], how)))
+            patches.enter_context(patch.object(owner, name, _guard(vars(owner)[name], how)))
         yield
 
 

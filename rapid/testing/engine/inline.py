@@ -7,9 +7,9 @@ from contextvars import copy_context
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
+from unittest.mock import patch
 
 from rapid._member.process.environment import environment
-from rapid.testing.engine.escapes import replaced
 lazy from rapid.testing.engine.scheduler import Scheduler
 
 
@@ -37,5 +37,5 @@ def running_inline(scheduler: Scheduler) -> Iterator[None]:
                 await asyncio.sleep(0)
                 return copy_context().run(call_inline, function, *arguments)
 
-            patches.enter_context(replaced(backend, "run_sync_in_worker_thread", staticmethod(run_sync)))
+            patches.enter_context(patch.object(backend, "run_sync_in_worker_thread", staticmethod(run_sync)))
         yield
