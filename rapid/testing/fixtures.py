@@ -2,8 +2,7 @@
 
 import argparse
 import re
-import sys
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
@@ -18,7 +17,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("rapid", "tests in virtual time")
     group.addoption(
         "--rapid-seeds",
-        type=_read_seeds,
+        type=_parse_seeds,
         metavar="COUNT|FIRST-LAST",
         help="run each @rapid.testing.virtual test with this many seeds from 0 on, or with this range",
     )
@@ -29,15 +28,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="SEED[,SEED...]",
         help="run each @rapid.testing.virtual test with these seeds alone",
     )
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    """Warn if ``--rapid-seeds`` got a count, such as ``17,123``, that looks like a list of seeds."""
-    if text := getattr(config.getoption("rapid_seeds"), "ambiguous", None):
-        count = len(config.getoption("rapid_seeds"))
-        message = f"--rapid-seeds {text} runs {count} seeds; for a list of seeds, write --rapid-seed {text}"
-        config.issue_config_time_warning(pytest.PytestConfigWarning(message), stacklevel=2)
-        print(f"warning: {message}", file=sys.stderr)  # pytest's summary comes after all seeds
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -70,23 +60,9 @@ def rapid_network() -> Iterator[Network]:
         yield network
 
 
-class _AmbiguousCount(list[int]):
-    """The seeds of a count such as ``17,123``, which may be meant as two seeds."""
-
-    ambiguous = ""
-
-
-def _read_seeds(text: str) -> Sequence[int]:
-    seeds = _parse_seeds(text)
-    if not re.fullmatch(r"\d+,\d{3}", text := text.strip()) or text.endswith("000"):
-        return seeds
-    count = _AmbiguousCount(seeds)
-    count.ambiguous = text
-    return count
-
-
 def _parse_seeds(text: str) -> range:
-    found = re.fullmatch(r"(?:(\d+) ?(?:-|\.\.) ?)?(\d+)", re.sub(r"[,_](?=\d{3}\b)", "", text.strip()))
+    # no commas: 17,123 may be meant as two seeds
+    found = re.fullmatch(r"(?:(\d+) ?(?:-|\.\.) ?)?(\d+)", re.sub(r"_(?=\d{3}\b)", "", text.strip()))
     if found and (seeds := range(int(found[1]), int(found[2]) + 1) if found[1] else range(int(found[2]))):
         return seeds
     raise argparse.ArgumentTypeError(

@@ -50,7 +50,6 @@ def test_one_option_runs_many_seeds_and_a_failure_says_how_to_repeat_it(tmp_path
     ("text", "seeds"),
     [
         ("3", range(3)),
-        ("1,000", range(1000)),
         ("1_000", range(1000)),
         ("5-7", range(5, 8)),
         ("5..5", range(5, 6)),
@@ -60,14 +59,12 @@ def test_seeds_are_a_count_or_a_range(text, seeds) -> None:
     assert _parse_seeds(text) == seeds
 
 
-@pytest.mark.parametrize("text", ["0", "-3", "7-5", "many", "1,2", ""])
+@pytest.mark.parametrize("text", ["0", "-3", "7-5", "many", "1,2", "17,123", ""])
 def test_other_seeds_are_refused(text) -> None:
     with pytest.raises(Exception, match=r"count.*range"):
         _parse_seeds(text)
 
 
 @pytest.mark.slow
-def test_seeds_can_be_listed_and_a_count_that_looks_like_a_list_gets_a_warning(tmp_path) -> None:
+def test_seeds_can_be_listed(tmp_path) -> None:
     assert "1 failed, 3 passed" in run_pytest(tmp_path, "--rapid-seed", "7,123")
-    printed = run_pytest(tmp_path, "--rapid-seeds", "17,123", "conftest.py")
-    assert "--rapid-seeds 17,123 runs 17123 seeds; for a list of seeds, write --rapid-seed 17,123" in printed
