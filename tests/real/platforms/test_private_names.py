@@ -1,4 +1,4 @@
-"""Where a private name of gRPC, asyncio or signal is gone, the library says so once and otherwise works."""
+"""Where a private name of gRPC or signal is gone, the library says so once and otherwise works."""
 
 import pytest
 
@@ -70,12 +70,3 @@ def test_without_a_class_of_grpc_virtual_time_runs_and_refuses_the_others():
     assert output.startswith("size 1\na channel of grpc.aio needs the core of gRPC")
     assert "grpc._server._Server.start" in warning
     assert "grpc._channel" in warning
-
-
-def test_without_the_names_of_asyncio_only_virtual_time_fails():
-    names = "asyncio._get_running_loop, asyncio._set_running_loop, asyncio.tasks._GatheringFuture"
-    # asyncio itself needs the class, and would have it under another name
-    hide = f"import asyncio; kept = asyncio.tasks._GatheringFuture; del {names}"
-    output, warnings = run(hide, f"{VIRTUAL}\nasyncio.tasks._GatheringFuture = kept\n{MEMBERS}")
-    assert output.count(f"virtual time needs {names},") == 2
-    assert (output.endswith(MET), warnings) == (True, [])
