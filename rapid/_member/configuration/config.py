@@ -221,10 +221,8 @@ class Config:
                     raise SettingsError(name, "no effect without tls_ca, tls_certificate and tls_key")
             if self.secret and self.secret_file:
                 raise SettingsError("secret_file", "not allowed with secret; give one of them")
-            if self.secret_file:
-                return TLS.from_secret_file(self.secret_file)
             # an empty secret is refused: a failed `$(cat ...)` must not leave the port open
-            if self.secret is not None:
+            if self.secret is not None and not self.secret_file:
                 return TLS.from_secret(self.secret)
             if self.secret_file is not None:
                 return TLS.from_secret_file(self.secret_file)

@@ -3,7 +3,7 @@
 import asyncio
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import NoReturn, override
@@ -11,7 +11,7 @@ from typing import NoReturn, override
 from rapid._base.values import named_in
 from rapid._member.process.clock import clock
 from rapid._member.seeding.listed_names import ListedNames
-from rapid._member.seeding.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, SeedProvider
+from rapid._member.seeding.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, WrappedProvider
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.protocol.clearance.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, listing_validity, wait_unit
@@ -69,14 +69,10 @@ def find_platform(seeds: object) -> Platform | None:
 
 @named_in("rapid._member.runtime.witness")
 @dataclass(frozen=True)
-class Witnessing:
+class Witnessing(WrappedProvider):
     """A provider that lists all replicas; see :func:`rapid.discovery.witness`."""
 
-    provide: SeedProvider
     wait: float | None = None
-
-    async def __call__(self) -> Iterable[str | Endpoint]:
-        return await self.provide()
 
     @property
     def is_current(self) -> bool:
