@@ -49,7 +49,6 @@ class Connection(H11Protocol):
         self._request_timer: asyncio.TimerHandle | None = None
         """The timeout for the next request. None while a complete request is being answered."""
         self._progress_timer: asyncio.TimerHandle | None = None
-        self._paused = False
         self._unsent = 0
 
     @override
@@ -94,27 +93,14 @@ class Connection(H11Protocol):
             self._progress_timer.cancel()
         super().connection_lost(exc)
 
-    @override
-    def pause_writing(self) -> None:
-        self._paused = True
-        super().pause_writing()
-
-    @override
-    def resume_writing(self) -> None:
-        self._paused = False
-        super().resume_writing()
-
     def drop(self) -> None:
         """Drop the connection, because its client is too slow."""
         if not self._ended:
             self._limits.counts["admin_connections_dropped"] += 1
-            self._end()
-
-    def _end(self) -> None:
-        # close() would wait until the client has read the rest of the response
-        self._ended = True
-        self._stop_waiting()
-        self.transport.abort()
+            self._ended = True
+            self._stop_waiting()
+            # close() would wait until the client has read the rest of the response
+            self.transport.abort()
 
     def _wait(self, seconds: float) -> None:
         self._stop_waiting()
@@ -128,7 +114,7 @@ class Connection(H11Protocol):
     def _check_progress(self) -> None:
         """Drop a client that has read none of its response since the last check."""
         unsent = self.transport.get_write_buffer_size()
-        no_more_is_added = self._paused or self.transport.is_closing()
+        no_more_is_added = self.flow.write_paused or self.transport.is_closing()
         if no_more_is_added and unsent >= self._unsent > 0:
             self.drop()
             return
