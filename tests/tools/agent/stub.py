@@ -100,6 +100,9 @@ class Stub:
             ],
         }
 
+    async def ask_others(self, address: Endpoint) -> dict[str, Any]:
+        return {}
+
     async def leave(self) -> None:
         self._obey("leave")
 
