@@ -125,31 +125,24 @@ class Store:
             with closing(self._db) as stored:
                 self._db = sqlite3.connect(":memory:")
                 stored.backup(self._db)
-        with self._db as db:
-            # another benchmark may create or migrate the file at the same time
-            db.execute("begin immediate")
-            self._migrate(file)
+        self._db.autocommit = True  # otherwise executescript would commit the open transaction
+        # another benchmark may create or migrate the file at the same time
+        self._db.execute("begin immediate")
+        self._migrate(file)
+        self._db.execute("commit")
+        self._db.autocommit = sqlite3.LEGACY_TRANSACTION_CONTROL
 
     def _read_format(self) -> int:
         return int(self.rows("pragma user_version")[0][0])
 
     def _migrate(self, file: Path) -> None:
         if not self.rows("select 1 from sqlite_master"):
-            self._execute_script(SCHEMA)
+            self._db.executescript(SCHEMA)
         for old, script in enumerate(MIGRATIONS, 1):
             if self._read_format() == old:
-                self._execute_script(script)
+                self._db.executescript(script)
         if (found := self._read_format()) != FORMAT:
             raise RapidError(f"{file} has the format {found}, not 1 to {FORMAT}; name another file")
-
-    def _execute_script(self, script: str) -> None:
-        """Execute statements in the open transaction, which ``executescript`` would commit first."""
-        statement = ""
-        for line in script.splitlines(keepends=True):
-            statement += line
-            if sqlite3.complete_statement(statement):
-                self._db.execute(statement)
-                statement = ""
 
     def session(self, origin: Origin) -> int:
         """Store the code and machine of a benchmark invocation, and return the id that its runs refer to."""
