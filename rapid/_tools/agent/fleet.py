@@ -201,6 +201,11 @@ class Fleet:
         self._readers.append(asyncio.create_task(self._read(agent)))
         return agent
 
+    def notify(self) -> None:
+        """Announce that a process has printed a report or has ended."""
+        self._news.set()
+        self._on_report()
+
     async def until(self, condition: Callable[[], object], within: float, missing: Callable[[], str]) -> None:
         """Wait until a condition on the reports of the processes holds.
 
@@ -265,8 +270,7 @@ class Fleet:
         try:
             async for line in process.stdout:
                 agent.take(line)
-                self._news.set()
-                self._on_report()
+                self.notify()
             await errors
             await process.wait()
             agent.ended = True

@@ -4,7 +4,7 @@ import os
 import platform
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -59,7 +59,7 @@ def measure(name: str, groups: Iterable[int], *, memory: bool = False) -> Moment
     so that it is close to the experiment's next action. Reading memory costs about a millisecond per
     process, so it comes last and only on request.
     """
-    traffic, busy, own = loopback_traffic(), machine_busy(), sum(os.times()[:2])
+    traffic, busy, own = read_traffic(), machine_busy(), sum(os.times()[:2])
     wanted = set(groups)
     found: dict[int, list[int]] = {}
     user: dict[int, float] = {}
@@ -91,14 +91,15 @@ def measure(name: str, groups: Iterable[int], *, memory: bool = False) -> Moment
     return Moment(name, at, traffic, busy, own, usage)
 
 
-def loopback_traffic() -> Traffic:
-    """Return the counters of ``lo`` in this thread's network namespace."""
-    for line in Path("/proc/thread-self/net/dev").read_text().splitlines():
-        name, _, counters = line.partition(":")
-        if name.strip() == "lo":
-            received_bytes, received_packets, *_ = counters.split()
-            return Traffic(int(received_bytes), int(received_packets))
-    raise OSError("this network has no device lo")
+def read_traffic(is_counted: Callable[[str], bool] = lambda name: False) -> Traffic:
+    """Return what this thread's network namespace has sent through ``lo`` and the counted interfaces."""
+    size = packets = 0
+    for line in Path("/proc/thread-self/net/dev").read_text().splitlines()[2:]:
+        name, _, counters = line.strip().partition(":")
+        if name == "lo" or is_counted(name):
+            size += int(counters.split()[8])
+            packets += int(counters.split()[9])
+    return Traffic(size, packets)
 
 
 def machine_busy() -> float:

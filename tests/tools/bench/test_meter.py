@@ -24,16 +24,16 @@ BURN = "import os, time\nwhile time.process_time() < 0.2: pass\nos.write(1, b'x'
 PARENT = f"import subprocess, sys\nsubprocess.run([sys.executable, '-c', {BURN!r}])"
 DATAGRAMS = """
 import json, socket
-from rapid._tools.bench.meter import loopback_traffic
+from rapid._tools.bench.meter import read_traffic
 from rapid._tools.bench.namespaces import leave_network
 network = leave_network()
-before = loopback_traffic()
+before = read_traffic()
 with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
     receiver.bind(("127.0.0.1", 0))
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         for _ in range(3):
             sender.sendto(b"x" * 100, receiver.getsockname())
-after = loopback_traffic()
+after = read_traffic()
 print(json.dumps([network, after.bytes - before.bytes, after.packets - before.packets]))
 """
 

@@ -70,13 +70,6 @@ class RemoteAgent(AgentProcess):
         self.host.link.post("members.signal", keys=[self.handle.pid], number=int(number), at=None)
 
 
-class _RemoteFleet(Fleet):
-    """The benchmark processes on remote hosts, with methods to wait for the events that they print."""
-
-    def notify(self) -> None:
-        self._news.set()
-
-
 class RemoteDeployment:
     """An asynchronous context manager for one run, which implements ``Deployment``.
 
@@ -87,7 +80,7 @@ class RemoteDeployment:
     data = Path("data")
 
     def __init__(self, hosts: Sequence[RemoteHost], label: str) -> None:
-        self.fleet = self._fleet = _RemoteFleet()
+        self.fleet = Fleet()
         self.at_once = AT_ONCE * len(hosts)
         self.hosts: list[HostRecord] = []
         self._hosts = hosts
@@ -222,7 +215,7 @@ class RemoteDeployment:
             except KeyError, TypeError, ValueError:
                 self._problems.append(f"host {host.name}: {agent} printed {event['report']!r}, not a report")
                 self._interrupt()
-        self._fleet.notify()
+        self.fleet.notify()
 
     def _finish(self) -> None:
         """End the processes on all hosts, and measure the clocks again."""

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypedDict
 
-from rapid._tools.bench.meter import Traffic, processor_name
+from rapid._tools.bench.meter import Traffic, processor_name, read_traffic
 
 _SIOCGIFADDR = 0x8915
 
@@ -68,13 +68,7 @@ def source_address(destination: str) -> str:
 
 def sent_traffic(address: str) -> Traffic:
     """Return the traffic sent through loopback and through the interface that has this address."""
-    size = packets = 0
-    for line in Path("/proc/net/dev").read_text().splitlines()[2:]:
-        name, _, counters = line.strip().partition(":")
-        if name == "lo" or _interface_address(name) == address:
-            size += int(counters.split()[8])
-            packets += int(counters.split()[9])
-    return Traffic(size, packets)
+    return read_traffic(lambda name: _interface_address(name) == address)
 
 
 def _interface_address(name: str) -> str | None:
