@@ -4,6 +4,8 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass, replace
+from functools import partial
+from itertools import batched, product
 from math import inf, log
 from statistics import fmean, median
 
@@ -34,16 +36,6 @@ _TIMEOUT = 120.0
 
 
 @dataclass(frozen=True, slots=True)
-class Case:
-    """A cluster to simulate as it was measured: ``crashed`` members are killed after ``settle`` seconds."""
-
-    nodes: int
-    crashed: int
-    settle: float
-    seed: int
-
-
-@dataclass(frozen=True, slots=True)
 class Measured:
     """The median times and CPU costs of the real runs of one size, to which the simulator is fitted."""
 
@@ -52,11 +44,8 @@ class Measured:
     crashed: int
     """The number of killed members, or 0 if no run had a crash."""
     settle: float
+    """The seconds between the bootstrap and the crash."""
     figures: Figures
-
-    def cases(self) -> list[Case]:
-        """Return the clusters to simulate for these runs."""
-        return [Case(self.nodes, self.crashed, self.settle, seed) for seed in SEEDS]
 
 
 def measured(runs: Iterable[Run]) -> list[Measured]:
@@ -107,10 +96,10 @@ def _figures(run: Run) -> Iterator[tuple[str, float]]:
         yield "crash CPU", results.cpu_seconds(run, "killed", "agreed")
 
 
-def simulated(case: Case, processors: Processors) -> Figures:
+def simulated(processors: Processors, cluster: Measured, seed: int) -> Figures:
     """Simulate a cluster as the benchmark runs it. Figures are infinite when it does not agree in time."""
-    world = World(case.seed, processors=processors)
-    world.add_members(case.nodes)
+    world = World(seed, processors=processors)
+    world.add_members(cluster.nodes)
     world.start(world.hosts[0].endpoint)
     world.expect_agreement(_TIMEOUT)
     figures = dict.fromkeys(WEIGHTS, inf)
@@ -119,10 +108,10 @@ def simulated(case: Case, processors: Processors) -> Figures:
         world.start()
         figures[BOOTSTRAP] = world.expect_agreement(_TIMEOUT)
         figures["bootstrap CPU"] = (formed := world.cpu) - released
-        if case.crashed:
-            world.run(case.settle)
+        if cluster.crashed:
+            world.run(cluster.settle)
             figures["settling CPU"] = (killed := world.cpu) - formed
-            world.crash(sample_running(world, case.crashed))
+            world.crash(sample_running(world, cluster.crashed))
             figures[CRASH] = world.expect_agreement(_TIMEOUT)
             figures["crash CPU"] = world.cpu - killed
     except InvariantViolation as violation:
@@ -141,12 +130,11 @@ class Calibration:
     def simulate(self, processors: Processors) -> list[Figures]:
         """Return the mean figures of the simulated clusters, in the order of the measured ones."""
         # the largest first, so that the workers finish together
-        cases = [case for cluster in reversed(self._clusters) for case in cluster.cases()]
-        found = dict(zip(cases, self._workers.map(simulated, cases, [processors] * len(cases)), strict=True))
-        return [
-            {name: fmean(found[case][name] for case in cluster.cases()) for name in WEIGHTS}
-            for cluster in self._clusters
-        ]
+        clusters, seeds = zip(*product(reversed(self._clusters), SEEDS), strict=True)
+        found = self._workers.map(partial(simulated, processors), clusters, seeds)
+        by_cluster = batched(found, len(SEEDS), strict=True)
+        means = [{name: fmean(run[name] for run in runs) for name in WEIGHTS} for runs in by_cluster]
+        return list(reversed(means))
 
     def compare(self, processors: Processors) -> list[list[str]]:
         """Return a row for each size and figure: the measured and simulated values, and the deviation."""

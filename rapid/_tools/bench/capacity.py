@@ -21,14 +21,6 @@ _PER_CHILD, _SPARE = 3, 10
 """The descriptors that the harness holds for each process, and those that any process has anyway."""
 
 
-class CapacityError(RapidError):
-    """A run cannot fit this machine. ``resource`` is memory, descriptors or ports."""
-
-    def __init__(self, resource: str, message: str) -> None:
-        super().__init__(message)
-        self.resource = resource
-
-
 @dataclass(frozen=True, slots=True)
 class Needs:
     """The processes, bytes of memory and file descriptors that one benchmark run needs.
@@ -78,17 +70,17 @@ def estimate(peer: Peer, nodes: int, layout: Layout, victims: int = 0) -> Needs:
 
 
 def require_room(plan: Plan, machine: Machine) -> str:
-    """Return a line that says what the run needs. Raises :class:`CapacityError` if it cannot fit."""
+    """Return a line that says what the run needs. Raises RapidError if it cannot fit."""
     what = plan.layout.annotate(f"a cluster of {plan.nodes} {plan.system}")
     if plan.nodes > len(PORTS):
-        raise CapacityError("ports", f"{what} needs more than the {len(PORTS):,} ports; lower --nodes")
+        raise RapidError(f"{what} needs more than the {len(PORTS):,} ports; lower --nodes")
     peer = named(plan.system)
     needs = estimate(peer, plan.nodes, plan.layout, count_victims(plan.nodes, dict(plan.options)))
     line = f"{what} needs {needs}"
     if needs.memory > machine.available:
         remedy = "lower --nodes" + ", or raise --members-per-process" * peer.has_groups
-        raise CapacityError("memory", f"{line}, but {machine.available / 1e9:.2f} GB are available; {remedy}")
+        raise RapidError(f"{line}, but {machine.available / 1e9:.2f} GB are available; {remedy}")
     if needs.most_descriptors > machine.descriptors:
         remedy = "raise it (ulimit -Hn), or change --nodes or --members-per-process"
-        raise CapacityError("descriptors", f"{line}, but the limit is {machine.descriptors:,}; {remedy}")
+        raise RapidError(f"{line}, but the limit is {machine.descriptors:,}; {remedy}")
     return line

@@ -9,7 +9,6 @@ from rapid._tools.bench.fault_delay import draw_delays
 from rapid._tools.bench.meter import Moment
 from rapid._tools.bench.store import Plan, Process
 from rapid._tools.bench.trial import FOUNDER, JOINER
-from rapid.errors import RapidError
 from rapid.overlay.member import Endpoint
 from rapid.simulation import World
 from rapid.simulation.scenarios import BOOTSTRAP_TIMEOUT, sample_running
@@ -81,13 +80,6 @@ class IdealSimulation(Simulation):
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan, World(plan.seed, slow_settings(1.0, 0.0, dict(plan.changes))))
         self.world.add_members(plan.nodes)
-
-    @override
-    def run(self) -> None:
-        super().run()
-        for host in self.world.hosts:
-            if len(host.processes) != 1:
-                raise RapidError(f"{host} has had {len(host.processes)} processes in the simulation, not one")
 
     @override
     def _choose_victims(self, count: int) -> list[Endpoint]:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rapid._tools.bench.calibration import Calibration, Case, Measured, measured, simulated
+from rapid._tools.bench.calibration import Calibration, Measured, measured, simulated
 from rapid._tools.bench.runs import load
 from rapid._tools.bench.store import OK, Plan, Store
 from rapid.cli import main
@@ -56,7 +56,7 @@ def test_without_runs_there_is_nothing_to_fit() -> None:
 @pytest.mark.slow
 def test_the_fit_finds_other_costs() -> None:
     truth = Processors.measured(cores=2)
-    cluster = Measured(12, 1, 2, 1.0, simulated(Case(12, 2, 1.0, 1), truth))
+    cluster = Measured(12, 1, 2, 1.0, simulated(truth, Measured(12, 1, 2, 1.0, {}), 1))
     start = replace(truth, connected=3 * truth.connected, accepted=3 * truth.accepted)
     with ThreadPoolExecutor(1) as workers:
         errors = [error for _, error in Calibration([cluster], workers).fit(start)]

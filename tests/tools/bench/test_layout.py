@@ -14,7 +14,7 @@ from rapid import Settings
 from rapid._tools.bench import calibration, capacity, experiments, report
 from rapid._tools.bench.addresses import free_addresses
 from rapid._tools.bench.beside_paper import list_exhibits
-from rapid._tools.bench.capacity import CROWDED, CapacityError, Machine
+from rapid._tools.bench.capacity import CROWDED, Machine
 from rapid._tools.bench.comparison import comparison, match_series
 from rapid._tools.bench.embedded.settings import slow_settings
 from rapid._tools.bench.experiments import EXPERIMENTS, Experiment
@@ -70,14 +70,13 @@ def test_a_cluster_that_can_run_as_separate_processes_does(nodes, cores, gigabyt
 
 
 @pytest.mark.parametrize(
-    ("asked", "resource"),
-    [(plan(1000, Layout()), "memory"), (plan(1000, Layout(1000)), "descriptors"), (plan(20_000), "ports")],
+    ("asked", "cause"),
+    [(plan(1000, Layout()), "are available"), (plan(1000, Layout(1000)), "ulimit"), (plan(20_000), "ports")],
 )
-def test_what_cannot_fit_is_refused(asked, resource):
+def test_what_cannot_fit_is_refused(asked, cause):
     assert "41 processes" in capacity.require_room(plan(2000), MACHINE)
-    with pytest.raises(CapacityError) as refused:
+    with pytest.raises(RapidError, match=cause):
         capacity.require_room(asked, MACHINE)
-    assert refused.value.resource == resource
 
 
 def test_only_separate_processes_that_overload_the_cores_cause_a_warning():
