@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from random import Random
 
@@ -83,6 +83,11 @@ class RandomWorld(ABC):
         """Record that a fault begins."""
         self.faults[fault] += 1
         self.world.trace.add("fault", fault)
+
+    def begin_one_of[Action](self, faults: Mapping[str, Action]) -> Action:
+        """Draw a fault, record that it begins, and return the action that causes it."""
+        self.begin_fault(name := self.rng.choice(list(faults)))
+        return faults[name]
 
     def is_alive(self, member: Endpoint) -> bool:
         """Return whether a process runs at this address, or is paused there."""

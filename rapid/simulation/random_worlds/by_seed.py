@@ -2,8 +2,6 @@
 
 import gc
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.churn import CHURN, Churn
@@ -105,21 +103,15 @@ def kind_of(seed: int) -> type[RandomWorld]:
 
 
 def run_seed(seed: int, *, canary: bool = False) -> Outcome:
-    """Run the world of one seed and return its outcome."""
-    with _garbage_collected_at_end():
-        return kind_of(seed)(seed, canary=canary).run()
+    """Run the world of one seed and return its outcome.
 
-
-@contextmanager
-def _garbage_collected_at_end() -> Iterator[None]:
-    """Disable garbage collection until the end of a world, because nearly all its objects live that long.
-
-    They are still in the youngest generation then, so collecting that is enough.
+    Garbage collection is disabled meanwhile, because nearly all objects live until the world's end. They are
+    still in the youngest generation then, so collecting that is enough.
     """
     enabled = gc.isenabled()
     gc.disable()
     try:
-        yield
+        return kind_of(seed)(seed, canary=canary).run()
     finally:
         gc.collect(0)
         if enabled:

@@ -42,9 +42,7 @@ class DurableVoters(RandomWorld):
         rng, world = self.rng, self.world
         self.form()
         for _ in range(rng.randint(2, 14)):
-            fault = rng.choice(list(DURABLE_VOTERS))
-            self.begin_fault(fault)
-            DURABLE_VOTERS[fault](self, rng.choice(self.voters))
+            self.begin_one_of(DURABLE_VOTERS)(self, rng.choice(self.voters))
             self.wait()
         world.heal()
         for voter in rng.sample(self.voters, len(self.voters)):

@@ -44,10 +44,9 @@ class Intruder(RandomWorld):
         world.start(self.joiners, over=4.0)
         for _ in range(rng.randint(1, 12)):
             world.run(rng.choice((0.0, 0.05, rng.uniform(0.0, 2.0))))
-            name = rng.choice(list(INTRUDER))
-            self.begin_fault(name)
+            forge = self.begin_one_of(INTRUDER)
             process = rng.choice(world.live)
-            world.inject(process.host.endpoint, INTRUDER[name](self, process))
+            world.inject(process.host.endpoint, forge(self, process))
         self.settle(one_cluster=True, quiet=20.0)
 
     def view(self, process: Process) -> Configuration:

@@ -46,7 +46,7 @@ class Mistaken(RandomWorld):
         world.partition([self.minority, self.majority])
         # before or after the majority has removed the minority, which it has to be able to do in the end
         world.run(rng.choice((8.0, 15.0, 30.0, 60.0)))
-        world.run_until(self.minority_removed, 60.0)
+        world.run_until(lambda: self.have_removed(self.majority, self.minority), 60.0)
         for operator in rng.sample(self.minority, rng.choice((1, 1, min(2, len(self.minority))))):
             world.force_new_cluster(operator)
         world.run(rng.uniform(3.0, 8.0))
@@ -67,11 +67,6 @@ class Mistaken(RandomWorld):
         world.heal()
         self.settle(one_cluster=True, quiet=20.0)
         self.settle_by(self.problem)
-
-    def minority_removed(self) -> bool:
-        """Return whether the majority has removed the minority."""
-        views = [self.world.view_of(member) for member in self.majority]
-        return all(view is not None and view.size == len(self.majority) for view in views)
 
     def knows_new_cluster(self, member: Endpoint) -> bool:
         return self.world.processes_of(member)[-1].node.joining_id is not None

@@ -129,9 +129,7 @@ class RandomFaults(RandomWorld):
             self._agree()
         faults = self.draw_faults()
         for _ in range(rng.randint(1, 8)):
-            name = rng.choice(list(faults))
-            self.begin_fault(name)
-            faults[name](self)
+            self.begin_one_of(faults)(self)
             world.run(rng.choice((0.0, rng.random(), rng.uniform(0.0, 8.0), rng.uniform(0.0, 30.0))))
         self._calm()
 

@@ -48,9 +48,7 @@ class Reseeding(RandomWorld):
             world.run(rng.choice((6.0, 25.0)))
             others = rng.sample(self.members[len(self.seeds) :], rng.randint(0, self.spare()))
             gone = [*self.seeds, *others]
-            fault = rng.choice(list(RESEEDING))
-            self.begin_fault(fault)
-            RESEEDING[fault](self, gone)
+            self.begin_one_of(RESEEDING)(self, gone)
             world.run(rng.choice((5.0, 30.0)))
             world.heal()
             world.run(15.0)

@@ -41,7 +41,7 @@ class Restarts(RandomWorld):
             pause = rng.choice((0.0, 5.0, 20.0))
             for member in gone:
                 if self.is_alive(member):
-                    self.end(member, list(RESTARTS))
+                    self.begin_one_of(RESTARTS)(self, member)
                 world.run(rng.uniform(0.0, pause))
             if 2 * len(gone) < len(self.members) and rng.random() < 0.7:
                 self.wait_for_removal(gone)
@@ -65,12 +65,6 @@ class Restarts(RandomWorld):
         seeds, others = self.members[: len(self.seeds)], self.members[len(self.seeds) :]
         gone = rng.sample(seeds, min(rng.randint(1, len(seeds)), most))
         return gone + rng.sample(others, min(len(others), rng.randint(0, most - len(gone))))
-
-    def end(self, member: Endpoint, faults: list[str]) -> None:
-        """Take a member out of the cluster by one of these faults."""
-        fault = self.rng.choice(faults)
-        self.begin_fault(fault)
-        RESTARTS[fault](self, member)
 
     def isolate(self, member: Endpoint) -> None:
         self.isolated.append(member)

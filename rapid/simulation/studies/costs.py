@@ -8,7 +8,6 @@ from typing import Any, override
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import Message, Probe, ProbeAck
 from rapid.protocol.node import Node
-from rapid.protocol.outputs import Output, Reply, Send
 from rapid.simulation import scenarios
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.world import World
@@ -68,7 +67,12 @@ class Meter:
         """Create a metered node with the arguments of :class:`Node`."""
         return _MeteredNode(self, *parts, **options)
 
-    def sent(self, sender: Endpoint, message: Message) -> None:
+    def start(self, world: World) -> None:
+        """Begin to count in the world of this meter's nodes."""
+        self.running = True
+        world.watch(self._sent)
+
+    def _sent(self, sender: Endpoint, message: Message) -> None:
         ledger = self._ledger(message)
         ledger.sent[sender] += 1
         ledger.bytes[sender] += self._size(message)
@@ -81,7 +85,7 @@ class Meter:
 
 
 class _MeteredNode(Node):
-    """A node that reports every message that it sends or receives to a :class:`Meter`."""
+    """A node that reports every message that it receives to a :class:`Meter`."""
 
     def __init__(self, meter: Meter, *parts: Any, **options: Any) -> None:
         super().__init__(*parts, **options)
@@ -92,15 +96,6 @@ class _MeteredNode(Node):
         if self._meter.running:
             self._meter.received(self.member.endpoint, message)
         super().receive(message, now, reply_to)
-
-    @override
-    def drain(self) -> list[Output]:
-        outputs = super().drain()
-        if self._meter.running:
-            for output in outputs:
-                if isinstance(output, Send | Reply):
-                    self._meter.sent(self.member.endpoint, output.message)
-        return outputs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,7 +134,7 @@ class CostStudy:
         world.expect_agreement(scenarios.BOOTSTRAP_TIMEOUT)
         world.run(scenarios.STABLE_SECONDS)
         crashed = scenarios.sample_running(world, 1)
-        meter.running = True
+        meter.start(world)
         world.crash(crashed, silent=True)
         seconds = world.expect_agreement(60.0)
         members = [process.host.endpoint for process in world.live]

@@ -59,7 +59,7 @@ class GrowthStudy:
         world.add_members(nodes)
         world.start(world.hosts[0].endpoint)
         world.expect_agreement(scenarios.BOOTSTRAP_TIMEOUT)
-        meter.running = True
+        meter.start(world)
         world.start()
         seconds = world.expect_agreement(scenarios.BOOTSTRAP_TIMEOUT)
         sizes = {seen.configuration.size for process in world.live for seen in process.views}
