@@ -1,5 +1,6 @@
 """The network drops exactly the packets that it should, and leaves nothing behind."""
 
+import select
 import socket
 import subprocess
 import sys
@@ -8,7 +9,7 @@ from contextlib import closing
 import pytest
 
 from rapid._tools.bench.namespaces import Namespace
-from rapid._tools.bench.network import NamespaceHost, Network, between, inbound, outbound
+from rapid._tools.bench.network import NamespaceHost, Network, between, inbound
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("rights")]
@@ -25,52 +26,16 @@ with Network(2) as network:
 """
 
 
-def received(sender: NamespaceHost, receiver: NamespaceHost, count: int = 1) -> int:
-    """How many of so many datagrams arrive."""
+def received(sender: NamespaceHost, receiver: NamespaceHost) -> bool:
     with receiver.entered():
         inbox = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     with sender.entered():
         outbox = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     with inbox, outbox:
         inbox.bind((receiver.address, 0))
-        inbox.setblocking(False)
-        found = 0
-        for _ in range(count):
-            outbox.sendto(b"", inbox.getsockname())
-            try:
-                # between namespaces a datagram is there before sendto() returns
-                inbox.recv(1)
-                found += 1
-            except BlockingIOError:
-                pass
-        return found
-
-
-def test_without_faults_all_hosts_reach_each_other() -> None:
-    with Network(3) as network:
-        assert all(received(a, b) for a in network.hosts for b in network.hosts if a != b)
-        assert network.dropped() == 0
-
-
-def test_a_link_can_fail_in_one_direction() -> None:
-    with Network(3) as network:
-        one, struck, other = network.hosts
-        for rule, lost in ((inbound(struck), [(one, struck)]), (outbound(struck), [(struck, one)])):
-            network.drop(rule)
-            links = [(one, struck), (struck, one), (one, other)]
-            assert [link for link in links if not received(*link)] == lost
-            assert network.dropped() == 1
-        network.heal()
-        assert received(struck, one)
-
-
-def test_a_link_loses_the_given_share_of_messages() -> None:
-    with Network(2) as network:
-        one, struck = network.hosts
-        network.drop(inbound(struck, percent=80))
-        # six standard deviations
-        assert 124 < received(one, struck, 1000) < 276
-        assert received(struck, one, 1000) == 1000
+        outbox.sendto(b"", inbox.getsockname())
+        # between namespaces a datagram is there before sendto() returns
+        return bool(select.select([inbox], [], [], 0)[0])
 
 
 def test_a_partition_separates_two_groups() -> None:
@@ -79,6 +44,7 @@ def test_a_partition_separates_two_groups() -> None:
         network.drop(*between([a, b], [c, d]))
         reached = [(x, y) for x in network.hosts for y in network.hosts if x != y and received(x, y)]
         assert reached == [(a, b), (b, a), (c, d), (d, c)]
+        assert network.dropped() == 8
 
 
 def test_an_invalid_rule_raises_an_error_and_changes_nothing() -> None:

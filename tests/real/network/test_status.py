@@ -129,16 +129,17 @@ def test_two_clusters(site):
 
 
 FLOOD = """
-import asyncio, sys, time, grpc, rapid
+import asyncio, itertools, sys, time, grpc, rapid
 from collections import Counter
 from rapid._member.transport.tls.credentials import Credentials
 
 credentials = Credentials(rapid.TLS.from_environment(), Counter())
 
 async def flood(number, until):
+    sent = itertools.count()
     options = [*credentials.options, ("grpc.use_local_subchannel_pool", 1)]
     async with grpc.aio.secure_channel(sys.argv[1], credentials.channel(), options) as channel:
-        while time.monotonic() < until:
+        while next(sent) < 50 or time.monotonic() < until:  # a busy machine needs longer
             # a third never waits for the answer, and the bodies are junk
             ask = channel.unary_unary("/rapid.v1.Status/Ask")
             await ask(bytes(number * 999), timeout=(5, 5, 0.02)[number % 3]).code()

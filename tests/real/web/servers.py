@@ -17,16 +17,18 @@ events {}
 http {
     access_log off;
     client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    map $http_upgrade $connection_upgrade { default upgrade; "" close; }
     upstream workers { %s }
     server {
-        listen 127.0.0.1:%d;
+        listen %s;
         location = /favicon.ico { return 204; }
         location = /page { default_type text/html; return 200 "<title>chat</title>"; }
         location / {
             proxy_pass http://workers;
             proxy_http_version 1.1;
+            proxy_buffering off;
             proxy_set_header Upgrade $http_upgrade;
-            proxy_set_header Connection upgrade;
+            proxy_set_header Connection $connection_upgrade;
             proxy_set_header Host $http_host;
         }
     }
@@ -81,7 +83,7 @@ class Servers:
         )
         return self.start(sys.executable, "-m", "uvicorn", *arguments, *options)
 
-    def nginx(self, port, workers):
-        upstream = " ".join(f"server 127.0.0.1:{worker} max_fails=0;" for worker in workers)
-        (self.path / "nginx.conf").write_text(NGINX % (upstream, port))
+    def nginx(self, address, workers):
+        upstream = " ".join(f"server {worker} max_fails=0;" for worker in workers)
+        (self.path / "nginx.conf").write_text(NGINX % (upstream, address))
         return self.start("nginx", "-p", self.path, "-c", "nginx.conf", "-e", "nginx.log")

@@ -171,7 +171,7 @@ async def test_a_chat_through_a_rolling_restart_and_a_kill(service, clients, tmp
     front, ports = free_port(), [free_port() for _ in range(4)]
     with Servers(tmp_path) as servers:
         workers = {port: servers.uvicorn(service, port) for port in ports}
-        servers.nginx(front, ports)
+        servers.nginx(f"127.0.0.1:{front}", [f"127.0.0.1:{port}" for port in ports])
         await until(lambda: all(map(listens, (front, *ports))), "the servers")
         async with clients(f"http://127.0.0.1:{front}") as look:
             connections = await converse(look)

@@ -54,26 +54,6 @@ async def events(tenant: str):
 
     return StreamingResponse(produce(), media_type="text/event-stream")
 """
-NGINX = """
-daemon off; master_process off; pid nginx.pid; error_log nginx.log;
-events {}
-http {
-    access_log off;
-    client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
-    map $http_upgrade $connection_upgrade { default upgrade; "" close; }
-    upstream replicas { %s }
-    server {
-        listen unix:front;
-        location / {
-            proxy_pass http://replicas;
-            proxy_http_version 1.1;
-            proxy_buffering off;
-            proxy_set_header Upgrade $http_upgrade;
-            proxy_set_header Connection $connection_upgrade;
-        }
-    }
-}
-"""
 KILL_AFTER = 10
 TENANTS = range(40)
 
@@ -154,9 +134,7 @@ async def site(request, tmp_path):
     (tmp_path / "service.py").write_text(python(ROOT / "docs/tutorial.md")[1].code + ENDLESS)
     with Servers(tmp_path) as servers:
         site = Site(servers, SERVERS[request.param])
-        upstream = " ".join(f"server {address} max_fails=0;" for address in site.addresses)
-        (tmp_path / "nginx.conf").write_text(NGINX % upstream)
-        servers.start("nginx", "-p", tmp_path, "-c", "nginx.conf", "-e", "nginx.log")
+        servers.nginx("unix:front", site.addresses)
         for at in range(4):
             site.start(at)
         for at in range(4):
