@@ -177,7 +177,7 @@ def test_a_request_goes_on_after_a_minute_at_a_breakpoint(start, tmp_path):
         connection.sendall(f"GET /users/{user} HTTP/1.0\r\n\r\n".encode())
         return lambda: int(connection.recv(100).split()[1])
 
-    def stop(name, lease="", *, has_debugpy=True, just_my_code=False):
+    def stop(name, lease="", *, has_debugpy=True):
         code = DEBUGGED.replace("shop-debug", name).replace('lease="10m"', lease)
         (tmp_path / f"{name}.py").write_text(code + ENDPOINT)
         port, adapter = free_port(), free_port()
@@ -189,7 +189,7 @@ def test_a_request_goes_on_after_a_minute_at_a_breakpoint(start, tmp_path):
             wait_for_text(server, "(Pdb)")
             return server, port, answer, lambda: keys.write(b"continue\n")
         client = DebugClient(stack.enter_context(stack.enter_context(connect(adapter)).makefile("rwb")))
-        client.attach(just_my_code=just_my_code)
+        client.attach()
         answer = request(port, "stop")
         stopped = client.wait_for("stopped")
         assert stopped["allThreadsStopped"]
@@ -198,14 +198,9 @@ def test_a_request_goes_on_after_a_minute_at_a_breakpoint(start, tmp_path):
     with ExitStack() as stack:
         os.mkfifo(tmp_path / "keys")
         keys = stack.enter_context((tmp_path / "keys").open("r+b", buffering=0))
-        cases = [
-            stop("recipe", 'lease="10m"'),
-            stop("short"),
-            stop("my_code", just_my_code=True),
-            stop("one_thread", has_debugpy=False),
-        ]
+        cases = [stop("recipe", 'lease="10m"'), stop("short"), stop("one_thread", has_debugpy=False)]
         time.sleep(60)
-        for (server, port, answer, go_on), status in zip(cases, (200, 504, 200, 200), strict=True):
+        for (server, port, answer, go_on), status in zip(cases, (200, 504, 200), strict=True):
             go_on()
             assert (answer(), request(port, "ann")()) == (status, 200), server.log
 

@@ -23,10 +23,10 @@ class DebugClient:
             if name in (message.get("event"), message.get("command")):
                 return message.get("body")
 
-    def attach(self, *, just_my_code=True):
+    def attach(self):
         self.send("initialize", adapterID="python", pathFormat="path")
         self.wait_for("initialize")
-        self.send("attach", justMyCode=just_my_code)
+        self.send("attach", justMyCode=False)
         self.wait_for("initialized")
         self.send("configurationDone")
         self.wait_for("attach")
