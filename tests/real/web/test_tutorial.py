@@ -11,11 +11,13 @@ import sys
 import time
 from collections import defaultdict
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from itertools import count
 
 import httpx
 import pytest
 lazy from websockets.asyncio.client import unix_connect  # only the group `web` has it
+lazy from websockets.exceptions import ConnectionClosed
 
 import rapid
 from tests.repo.docs.blocks import ROOT, python
@@ -95,13 +97,19 @@ class Site:
         print(f"replica {at} stopped in {time.monotonic() - began:.1f} s")
         self.stopping = None
 
+    async def open_chat(self, stack, path):
+        chat = await stack.enter_async_context(unix_connect(self.front, f"ws://shop{path}"))
+        with suppress(ConnectionClosed):
+            await chat.send("hello")
+            assert await chat.recv() == "hello"
+        assert chat.close_code in (None, 1012)  # its shard may still move to the replica that has just joined
+        return chat.close_code is None
+
     async def open_connections(self, stack, at):
         """Leave each kind of connection open on every replica, with and without a shard."""
         for tenant in TENANTS[:8]:
             for path in (f"/tenants/{tenant}/chat", f"/lobby/{tenant}"):
-                chat = await stack.enter_async_context(unix_connect(self.front, f"ws://shop{path}"))
-                await chat.send("hello")
-                assert await chat.recv() == "hello"
+                await until(partial(self.open_chat, stack, path), "a chat")
             for path in (f"/tenants/{tenant}/events", f"/news/{tenant}"):
                 stream = self.browser.stream("GET", path, headers={"Accept": "text/event-stream"})
                 assert (await stack.enter_async_context(stream)).status_code == 200

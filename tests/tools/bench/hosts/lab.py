@@ -185,17 +185,14 @@ def processes_in(host: NamespaceHost) -> dict[int, str]:
 class Benchmark:
     """A running ``rapid bench run``, whose files are in ``directory``."""
 
-    def __init__(self, command: list[str], directory: Path) -> None:
+    def __init__(self, command: list[str], directory: Path, scratch: Path) -> None:
         self.db = directory / "bench.sqlite"
         self.directory = directory
         self._output = directory / "output"
-        for name in ("home", "tmp"):
-            (directory / name).mkdir(parents=True, exist_ok=True)
-        variables = {
-            "PATH": os.environ["PATH"],
-            "HOME": str(directory / "home"),
-            "TMPDIR": str(directory / "tmp"),
-        }
+        self._own = home, _ = directory / "home", scratch
+        for folder in self._own:
+            folder.mkdir(parents=True, exist_ok=True)
+        variables = {"PATH": os.environ["PATH"], "HOME": str(home), "TMPDIR": str(scratch)}
         with self._output.open("w") as output:
             self.process = subprocess.Popen(
                 command, cwd=directory, env=variables, stdout=output, stderr=output, start_new_session=True
@@ -217,7 +214,7 @@ class Benchmark:
         assert self.process.wait() == status, self.output
         assert "Traceback" not in self.output, self.output
         if status >= 0:
-            left = [*(self.directory / "home").iterdir(), *(self.directory / "tmp").iterdir()]
+            left = [file for folder in self._own for file in folder.iterdir()]
             assert not left, left
         return self.output
 
@@ -259,7 +256,9 @@ class Lab:
             directory.mkdir(exist_ok=True)
             (directory / "hosts.yml").write_text(inventory)
             command += ["--inventory", "hosts.yml"]
-        self.benchmarks.append(Benchmark(self.controller.command(*command), directory))
+        # a short path: with a TMPDIR of 76 to 79 characters, Python 3.15.1 makes Ansible's socket too long
+        scratch = self.directory / f"tmp{len(self.benchmarks)}"
+        self.benchmarks.append(Benchmark(self.controller.command(*command), directory, scratch))
         return self.benchmarks[-1]
 
     def traces(self) -> list[str]:
