@@ -80,7 +80,7 @@ def run_playbook(name: str, inventory: Path, variables: Mapping[str, object]) ->
     import ansible_runner
 
     outcome, cancelled = Outcome(), threading.Event()
-    with tempfile.TemporaryDirectory(prefix="rapid-ansible-") as scratch, ThreadPoolExecutor(1) as thread:
+    with tempfile.TemporaryDirectory(prefix="rapid-") as scratch, ThreadPoolExecutor(1) as thread:
         settings = {
             **_SETTINGS,
             "PATH": path,
@@ -88,6 +88,7 @@ def run_playbook(name: str, inventory: Path, variables: Mapping[str, object]) ->
             "ANSIBLE_HOST_KEY_CHECKING": os.environ.get("ANSIBLE_HOST_KEY_CHECKING", "true"),
             "ANSIBLE_HOME": scratch,
             "ANSIBLE_SSH_CONTROL_PATH_DIR": scratch,
+            "TMPDIR": scratch,  # a cancelled Ansible leaves the folder of its socket behind
             **_choose_plugins(inventory),
         }
         running = thread.submit(

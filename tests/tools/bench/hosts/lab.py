@@ -256,7 +256,7 @@ class Lab:
             directory.mkdir(exist_ok=True)
             (directory / "hosts.yml").write_text(inventory)
             command += ["--inventory", "hosts.yml"]
-        # a short path: with a TMPDIR of 76 to 79 characters, Python 3.15.1 makes Ansible's socket too long
+        # a short path: at some lengths of TMPDIR, Python 3.15.1 gives Ansible's socket too long a name
         scratch = self.directory / f"tmp{len(self.benchmarks)}"
         self.benchmarks.append(Benchmark(self.controller.command(*command), directory, scratch))
         return self.benchmarks[-1]
