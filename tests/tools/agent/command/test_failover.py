@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from rapid import FencingToken
+from rapid import TLS, Cluster, FencingToken
 from tests.repo.docs.blocks import ROOT, blocks
 from tests.support.ports import free_endpoints
 from tests.support.processes import RAPID, is_running, parent_of
-from tests.support.waiting import until
+from tests.support.waiting import WITHIN, until
 
 pytestmark = [pytest.mark.failover, pytest.mark.timeout(600)]
 
@@ -49,7 +49,7 @@ def recipe(page, mark):
     return code
 
 
-async def strike(members, victim, fault, start, is_replaced):
+async def strike(members, victim, fault, start, is_replaced, **client):
     """Apply a fault to a member, wait until another one works, and bring the member back."""
     members[victim].send_signal(fault)
     await is_replaced()
@@ -58,8 +58,9 @@ async def strike(members, victim, fault, start, is_replaced):
     else:
         await members[victim].status()
         members[victim] = start(victim)
-    # the next fault must leave a majority of the view, and may meet the member in the middle of its join
-    await asyncio.sleep(6.0)
+    await asyncio.sleep(6.0)  # a resumed member shows its old view at first, and the work may move back
+    async with Cluster("127.0.0.1:0", client=True, **client) as observer:
+        await observer.wait_for(3, timeout=WITHIN)  # the next fault must leave a majority
 
 
 @ROUNDS
@@ -87,7 +88,8 @@ async def test_a_schedule_starts_no_tick_twice_and_skips_none(programs, tmp_path
     await until(lambda: len(ticks()) >= 4, programs.describe)
     for fault in FAULTS * rounds:
         await next_punctual_tick()
-        await strike(members, members.index(ticks()[-1][1]), fault, start, next_punctual_tick)
+        victim = members.index(ticks()[-1][1])
+        await strike(members, victim, fault, start, next_punctual_tick, seeds=seeds, cluster_name="reports")
     await next_punctual_tick()
     started = Counter(int(tick) for tick, _ in ticks())
     print(f"{len(started)} ticks in {len({program.pid for _, program in ticks()})} processes")
@@ -120,7 +122,7 @@ async def test_rapid_run_never_has_two_children(programs, tmp_path, rounds):
     for fault in FAULTS * rounds:
         child = await working()
         victim = [member.pid for member in members].index(parent_of(parent_of(child)))
-        await strike(members, victim, fault, start, lambda child=child: working(child))
+        await strike(members, victim, fault, start, lambda child=child: working(child), seeds=seeds)
     programs.close()
     await until(lambda: not any(is_running(pid) for pid in {pid for pid, _ in steps()}))
     # all children append to one file, so an overlap shows as a child that returns after another one
@@ -142,7 +144,8 @@ async def test_celery_beat_sends_from_one_member_and_fails_over(programs, tmp_pa
     environment = {**os.environ, "PATH": path, "BROKER": f"redis+socket://{tmp_path}/redis.sock"}
     seeds = free_endpoints(3)
 
-    (tmp_path / "secret").write_text(os.urandom(32).hex())
+    (tmp_path / "secret").write_text(secret := os.urandom(32).hex())
+    client = {"seeds": seeds, "cluster_name": "shop", "tls": TLS.from_secret(secret)}
 
     def start(number):
         line = (
@@ -174,7 +177,7 @@ async def test_celery_beat_sends_from_one_member_and_fails_over(programs, tmp_pa
         for fault in FAULTS:
             beat = await sending()
             victim = [member.pid for member in members].index(parent_of(parent_of(beat)))
-            await strike(members, victim, fault, start, lambda beat=beat: sending(beat))
+            await strike(members, victim, fault, start, lambda beat=beat: sending(beat), **client)
             assert not is_running(beat)
         terms = [one for one, following in pairwise([*senders(), None]) if one != following]
     assert len(terms) == len(set(terms)) >= 4
