@@ -15,7 +15,7 @@ from collections import Counter, defaultdict
 from contextlib import suppress
 from pathlib import Path
 from random import Random
-from statistics import median
+from statistics import median, quantiles
 
 from rapid._tools.bench.network import Network, obstacle
 
@@ -29,9 +29,9 @@ LASTING = 3
 POOLS = "event_engine", "asyncio_"
 """The names of the threads of gRPC's pool and of the event loop's, which both grow under load."""
 GROWTH = {"kB": 4000, "descriptors": 4, "threads": 0, "threads in pools": 8}
-"""How much higher a process's median may be in the last quarter of the run than in the second.
+"""By how much a process's lower quartile in the run's last quarter may exceed its median in the second.
 
-Memory grows until its bounded caches are full, and connections come and go with the faults.
+A leak raises even the low values. Connections come and go with the faults, and bounded caches fill slowly.
 """
 FEWEST_SAMPLES = 10
 """In each quarter. There is one each second."""
@@ -124,7 +124,7 @@ def find_problems(entries):
             continue
         for name, allowed in GROWTH.items():
             values = [sample[name] for sample in own]
-            early, late = median(values[quarter : 2 * quarter]), median(values[-quarter:])
+            early, late = median(values[quarter : 2 * quarter]), quantiles(values[-quarter:])[0]
             print(f"{process}: {name}: first {values[0]}, then {early:g}, at last {late:g}")
             if late > early + allowed:
                 yield f"{process} grew from {early:g} to {late:g} {name}"
