@@ -4,7 +4,10 @@ import re
 from itertools import product
 from pathlib import Path
 
-from rapid.protocol.founding_rules import ClusterFacts, ProcessFacts, Rule, decide
+import pytest
+
+from rapid.overlay.member import Endpoint
+from rapid.protocol.founding_rules import ClusterFacts, ProcessFacts, Rule, count_hosts, decide
 
 
 def test_the_manual_has_the_same_rows_and_results():
@@ -31,3 +34,16 @@ def test_a_process_founds_exactly_when_the_manual_says():
         reached.add(rule := decide(facts))
         assert (rule is Rule.WORK) is not any(facts)
     assert reached == set(Rule)
+
+
+@pytest.mark.parametrize(
+    ("others", "own", "count"),
+    [
+        (["a", "b"], ["c"], 3),
+        (["a"], ["c", "10.0.0.1"], 2),
+        (["10.0.0.2", "::2", "::3"], ["10.0.0.1", "::1"], 3),
+        (["10.0.0.2", "10.0.0.3", "::2", "a"], ["10.0.0.1"], 4),
+    ],
+)
+def test_of_two_address_families_only_the_larger_counts(others, own, count):
+    assert count_hosts(*([Endpoint(host, 1) for host in hosts] for hosts in (others, own))) == count

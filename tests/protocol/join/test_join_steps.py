@@ -6,13 +6,15 @@ from typing import Any
 
 import pytest
 
-from rapid.overlay.member import ClusterId, Endpoint
+from rapid.overlay.levels import explain_outdated
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.join.contacts import CLUSTER_MEMORY
 from rapid.protocol.join.join_attempt import OBSERVER_WAIT, JoinAttempt
-from rapid.protocol.join.outcome import FoundCluster, Outcome
+from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
 from rapid.protocol.messages import (
     Admitted,
     ConfigurationRequest,
+    EmbargoNotice,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -20,6 +22,7 @@ from rapid.protocol.messages import (
     Restarted,
 )
 from rapid.protocol.outputs import Notify, Rejected, Send
+from rapid.protocol.reasons import Cause
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
 from tests.protocol.process import LAN
@@ -183,6 +186,42 @@ def test_a_new_member_of_the_expected_cluster_that_probes_is_asked_at_once(
     joiner.attempt.on_probed(at(sender), cluster_id, size, 0.5)
     assert (joiner.attempt.due == 0.5) is asks
     assert joiner.attempt.reason == "no seed answered"
+
+
+def test_a_seed_that_was_down_is_asked_again_as_soon_as_it_asks() -> None:
+    joiner = Joiner(2, 3, 4)
+    joiner.attempt.unreachable(first := joiner.asked_first[0], 0.1, refused=True)
+    assert joiner.attempt.reason == f"seed {first} cannot be reached"
+    assert Cause.SEED_ABSENT in joiner.attempt.reason.causes
+    joiner.next_request()
+    joiner.is_asked(first.port - at(0).port, 0.2)
+    assert joiner.next_request()[:2] == (0.2, first)
+
+
+def test_a_seed_of_an_outdated_release_counts_as_a_refusal() -> None:
+    reply = JoinReply(at(2), SAFE, HERE, 7, (at(20),), node_id=NodeId.draw(Random(0), level=8), attempt=1)
+    outcome = Joiner(2).attempt.on_replied(reply, 0.1)
+    assert outcome == GaveUp(f"{at(2)} refused: {explain_outdated(Member(at(2), reply.node_id))}")
+
+
+@pytest.mark.parametrize(("sender", "version", "is_lifted"), [(2, 1, True), (3, 1, False), (2, 7, False)])
+def test_only_a_founder_that_is_still_alone_can_lift_the_embargo(sender, version, is_lifted) -> None:
+    joiner = Joiner(2)
+    joiner.is_referred(0.0, version=version, embargo=EmbargoNotice(1, 5.0))
+    reply = JoinReply(at(sender), SAFE, HERE, version, (at(20),), attempt=1, embargo=EmbargoNotice(1, 0.5))
+    joiner.attempt._contacts.expect_senders(at(sender))
+    joiner.attempt.on_replied(reply, 1.0)
+    assert (joiner.attempt.cluster_id, joiner.attempt.embargo(1.0).seconds) == (HERE, 0.5 if is_lifted else 4)
+
+
+def test_the_last_request_of_a_round_is_awaited_until_its_own_timeout() -> None:
+    joiner = Joiner(2, 3, 1)
+    asked_at, _, request = joiner.next_request()
+    joiner.attempt.on_replied(JoinReply(at(3), OUTSIDE, None, 0, attempt=request.attempt), asked_at)
+    joiner.hears(3, JoinStatus.UNREACHABLE, 0, 0.7)
+    assert joiner.attempt.due == 0.7
+    joiner.attempt.wake(0.7)
+    assert joiner.attempt.due == WAIT
 
 
 # -- the election of a founder

@@ -10,7 +10,7 @@ from rapid.protocol.join.phases import Asked
 from rapid.protocol.messages import JoinReply, JoinRequest
 from rapid.protocol.outputs import Discover
 from tests.protocol.harness import at
-from tests.protocol.situations import OTHER
+from tests.protocol.situations import HERE, OTHER
 
 from .test_faulty_first_seeds import Start
 from .test_join_steps import OUTSIDE, WAIT, Joiner
@@ -111,7 +111,9 @@ def test_a_request_to_the_first_seed_is_repeated_once_when_its_connection_times_
     joiner = behind_nine()
     for now in (1.0, 1.1):
         joiner.attempt.unreachable(at(2), now)
-    assert [to for to, _ in joiner.sent()] == [at(2)]
+    assert [(to, one.attempt, one.waits, one.candidate) for to, one in joiner.sent()] == [
+        (at(2), 0, True, False)
+    ]
     _, neighbour, request = joiner.next_request()
     joiner.attempt.on_replied(
         JoinReply(neighbour, OUTSIDE, None, 0, attempt=request.attempt, referral=at(2)), 2.5
@@ -155,6 +157,21 @@ def test_non_seeds_find_the_candidate_that_needs_them_although_the_first_seed_is
     start.world.start(running := [*start.rest, *non_seeds])
     start.expect_cluster(running, 12)
     assert not {*non_seeds} & {*start.find_broadcasters()}
+
+
+def test_a_waiter_stays_with_a_broadcaster_that_is_busy_but_runs():
+    joiner = behind_nine()
+    joiner.is_asked(2, 1.0)
+    assert joiner.attempt.due == 1.0 + PATIENCE
+
+
+@pytest.mark.parametrize("is_pending", [False, True])
+def test_a_waiter_asks_a_seed_that_probes_it_as_a_member_unless_it_awaits_an_answer(is_pending):
+    joiner = behind_nine()
+    if not is_pending:
+        joiner.hears(2, OUTSIDE, 1, 0.0)
+    joiner.attempt.on_probed(at(30), HERE, 3, 0.1)
+    assert (joiner.next_request()[:2] == (0.1, at(30))) is not is_pending
 
 
 # -- the waits alone
