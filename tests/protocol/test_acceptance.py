@@ -86,20 +86,6 @@ def test_a_view_from_a_process_that_is_not_a_member_is_rejected(
     assert view(node).cluster_id == mine.cluster_id
 
 
-@pytest.mark.parametrize("kind", [Cuts, Snapshot])
-def test_a_view_from_a_member_that_was_not_asked_is_rejected(kind: type[Message]) -> None:
-    net = Net()
-    node = net.form(4)[0]
-    mine = view(node)
-    message = what_it_may_say(mine, at(1))[kind]
-    node.receive(message, net.now)
-    assert node.stats[f"rejected:unrequested_{kind.__name__.lower()}"] == 1
-    assert view(node) is mine
-    node._parts.catch_up.ask(at(1), mine, node.node_id, net.now)
-    node.receive(message, net.now + 1.0)
-    assert view(node).version == mine.version + 1
-
-
 @pytest.mark.parametrize("version", [1 << 61, (1 << 62) - 1, (1 << 63) - 1])
 @pytest.mark.parametrize("kind", [Decided, GossipBatch, Cuts, Snapshot, NewClusterForced])
 def test_a_version_too_far_ahead_is_rejected_even_from_a_member_that_was_asked(

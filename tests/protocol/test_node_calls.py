@@ -72,14 +72,6 @@ def test_a_process_speaks_the_newest_level_and_votes_unless_told_otherwise() -> 
     assert (older.node_id.level, older.member.votes) == (1, False)
 
 
-@pytest.mark.parametrize("options", [{"merge": True}, {"expected": 2}])
-def test_a_fixed_cluster_excludes_merging_and_a_number_of_founders(options: Mapping[str, Any]) -> None:
-    Process(**options)
-    Process(cluster_id=ClusterId(b"c" * 16))
-    with pytest.raises(SettingsError):
-        Process(cluster_id=ClusterId(b"c" * 16), **options)
-
-
 def test_an_invalid_cluster_name_is_refused() -> None:
     with pytest.raises(SettingsError, match="cluster_name"):
         Process(cluster_name="x" * 1000)

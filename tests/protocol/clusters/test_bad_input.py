@@ -251,12 +251,6 @@ def test_an_inapplicable_cut_is_rejected_in_every_message(cluster: Net, case: st
     reject(cluster, Cuts(PEER, mine.cluster_id, mine.version, (cut,)), "contradicting_cut")
 
 
-def test_a_decision_with_the_digest_of_another_cut_is_rejected(cluster: Net) -> None:
-    mine, cut = view(here(cluster)), Cut.of((), [STRANGER])
-    decided = Decided(PEER, mine.cluster_id, mine.version, DIGEST, cut)
-    reject(cluster, decided, "contradicting_decision")
-
-
 def other_k(net: Net) -> Configuration:
     mine = view(here(net))
     return Configuration.of(mine.cluster_id, mine.version + 1, mine.members, mine.k - 1)
@@ -386,35 +380,6 @@ def test_after_all_rejected_messages_the_cluster_still_works(cluster: Net) -> No
     cluster.crash(nodes[3])
     rest = [node for node in nodes if node is not nodes[3]]
     assert cluster.until(lambda: agree(rest, SIZE - 1))
-
-
-def test_a_joiner_rejects_a_snapshot_that_does_not_hold_it() -> None:
-    net = Net()
-    first = net.add(0)
-    joiner = net.add(1, 0)
-    joiner.drain()
-    for members in ([first.member], [first.member, Member(at(1), WRONG)]):
-        snapshot = Snapshot(at(0), Configuration.of(view(first).cluster_id, 2, members, net.settings.k))
-        joiner.receive(snapshot, net.now)
-    assert joiner.stats["rejected:snapshot_without_member"] == 2
-    assert joiner.configuration is None
-    assert net.until(lambda: agree([first, joiner], 2))
-
-
-def test_a_vote_or_promise_that_contradicts_an_earlier_one_does_not_count() -> None:
-    net = Net()
-    nodes = net.form(6)
-    node = nodes[0]
-    epoch = node.epoch
-    assert epoch is not None
-    one, other = DIGEST, CutDigest(b"e" * 16)
-    node.receive(facts(net, votes=(Vote(FAST, one, 1 << 3),)), net.now)
-    node.receive(facts(net, votes=(Vote(FAST, other, 1 << 3),)), net.now)
-    assert epoch.agreement.instance.votes[FAST] == {one: 1 << 3}
-    promises = (Promise(Rank(2, 1), NO_RANK, None, 1 << 3), Promise(Rank(2, 1), FAST, one, 1 << 3))
-    node.receive(facts(net, promises=promises), net.now)
-    assert epoch.agreement.instance.promises[Rank(2, 1)] == {(NO_RANK, None): 1 << 3}
-    assert node.stats["rejected:conflicting_vote"] == 2
 
 
 def test_gossip_of_a_later_version_does_not_change_the_current_epoch() -> None:

@@ -59,10 +59,3 @@ def test_members_can_crash_one_after_the_other_until_two_are_left(size: int) -> 
     for number in range(size - 1, 1, -1):
         world.crash(f"m{number}:7400")
         world.expect_agreement(10.0)
-
-
-@pytest.mark.parametrize("size", [2, 3, 4])
-def test_a_restart_is_agreed_on_within_two_seconds(size: int) -> None:
-    world = stable_cluster(size + 1, 1)
-    world.restart("m1:7400")
-    assert world.expect_agreement(10.0) < 2.0

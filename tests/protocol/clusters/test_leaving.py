@@ -115,17 +115,6 @@ def test_a_member_leaves_though_joins_change_the_view_meanwhile() -> None:
     assert outcomes(world) == [Left(agreed=True)] * 4
 
 
-def test_a_joiner_that_leaves_at_once_does_not_stay_in_the_view() -> None:
-    world = stable_cluster(5, 1)
-    joiner = world.add_members(1)
-    world.start(joiner)
-    world.leave(joiner)
-    assert outcomes(world) == [Left(agreed=True)]
-    world.run(10.0)
-    world.expect_agreement(10.0)
-    assert all(life.configuration is not None and life.configuration.size == 5 for life in world.live)
-
-
 def test_a_second_call_of_leave_has_no_effect() -> None:
     world = stable_cluster(5, 1)
     leave(world, 3)

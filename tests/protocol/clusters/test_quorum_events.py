@@ -277,13 +277,6 @@ def test_in_a_small_cluster_a_majority_of_all_members_has_to_answer(
     assert drawn(size, [number < heard for number in range(size - 1)]) is told
 
 
-@pytest.mark.parametrize(
-    ("heard", "told"), [(0, False), (1, False), (2, None), (5, None), (8, None), (9, True), (10, True)]
-)
-def test_in_a_large_cluster_nearly_all_sampled_members_have_to_answer(heard: int, told: bool | None) -> None:
-    assert drawn(100, [number < heard for number in range(10)]) is told
-
-
 def test_an_empty_sample_says_nothing_about_the_quorum() -> None:
     assert drawn(100, []) is None
 

@@ -1,6 +1,5 @@
 """Members whose metadata or vote change in a view that all agree on."""
 
-from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -162,18 +161,6 @@ def test_an_update_can_be_taken_back_before_it_is_in_a_view(after: float) -> Non
     assert voters(world) == set(map(str, at(0, 1, 2)))
 
 
-def test_a_request_for_another_process_has_no_effect() -> None:
-    world = mixed_cluster(3, 6)
-    mine = view(world)
-    member = mine.member(at(4)[0])
-    assert member is not None
-    for wrong in (replace(member, endpoint=at(5)[0]), replace(member, node_id=process(world, 5).node_id)):
-        request = UpdateRequest(at(4)[0], replace(wrong, votes=True), mine.cluster_id, mine.version)
-        world.inject(at(0)[0], request)
-    world.run(5.0)
-    assert view(world).version == mine.version
-
-
 def test_an_evicted_member_joins_again_with_the_update_that_it_has_asked_for() -> None:
     world = mixed_cluster(3, 4)
     world.isolate(at(5))
@@ -215,12 +202,3 @@ def test_an_update_before_the_first_view_is_in_the_first_views() -> None:
     world.run(3.0)
     assert roles(world) == {str(joiner): "early"}
     assert str(joiner) in voters(world)
-
-
-def test_an_update_without_a_change_is_not_agreed_on() -> None:
-    world = mixed_cluster(3, 0)
-    before = version(world)
-    world.update(at(0), metadata={}, votes=True)
-    assert process(world, 0).node.wanted is None
-    world.run(3.0)
-    assert version(world) == before

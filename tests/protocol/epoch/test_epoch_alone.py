@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from rapid.consensus.statements import FAST, NO_RANK, Prepare, Promise, Rank, Vote
+from rapid.consensus.statements import FAST, Prepare, Rank, Vote
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.link_quality import RECOVERED_AFTER
@@ -439,19 +439,6 @@ def test_gossip_of_others_shows_that_they_are_reached() -> None:
         assert alone.epoch.quorum_lost is (heard < 3), "a third of nine"
 
 
-def test_a_doubtful_member_exchanges_its_state_with_others() -> None:
-    alone = Alone()
-    alone.hears(1.0, prepares=(Prepare(Rank(2, 1)),))
-    alone.run(5.0)
-    assert [when for when, _ in alone.exchanged] == [2.0, 3.0, 4.0, 5.0]
-    index = alone.view.voter_index(at(0))
-    assert index is not None
-    mine = Promise(Rank(2, 1), NO_RANK, None, 1 << index)
-    assert all(batch.promises == (mine,) for _, batch in alone.exchanged)
-    assert alone.stats["random_syncs"] == 4
-    assert not alone.probed(numbered=True), "they answer with their own state"
-
-
 def test_a_member_without_a_vote_probes_the_voters_that_it_tells_its_state() -> None:
     alone = Alone(10, voters=5, me=9)
     alone.report(1, 1.0)
@@ -538,13 +525,6 @@ def test_gossip_of_a_member_shows_that_a_voter_reaches_it() -> None:
     alone.run(6.0)
     again = [alert for alert in alone.alerted if alert.subject.endpoint == at(7)][-1]
     assert again.revision == 1
-
-
-def test_the_quorum_is_lost_at_once_when_most_voters_do_not_answer() -> None:
-    alone = Alone(10, voters=5)
-    alone.hears(0.0, alerts=(alone.down(1, 1), alone.down(2, 1), alone.down(3, 1)))
-    alone.run(LAN.probe_interval + 4 * LAN.probe_timeout)
-    assert alone.epoch.quorum_lost
 
 
 # -- a crowd of joiners

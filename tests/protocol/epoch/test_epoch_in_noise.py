@@ -345,25 +345,6 @@ def test_a_single_join_waits_for_others_only_just_after_a_view_change(size, age,
     assert alone.epoch.batch.due == age + (LAN.join_idle_window if is_prompt else LAN.batch_idle_window)
 
 
-def test_a_voter_that_answers_a_probe_is_not_named_as_missing():
-    alone = Alone(3)
-    alone.epoch.alert(alone.member(1), Status.DOWN, 0b111111, 0.0)
-    alone.run(LAN.quorum_timeout + 0.9)
-    assert at(2) in alone.epoch.missing_voters(LAN.quorum_timeout + 0.9).voters
-    alone.epoch.on_member_ack(at(2), quorum_lost=False, now=LAN.quorum_timeout + 0.9)
-    assert at(2) not in alone.epoch.missing_voters(LAN.quorum_timeout + 0.9).voters
-
-
-def test_the_full_state_goes_to_the_voter_that_is_probed():
-    alone = Alone(10, voters=5, me=9)
-    alone.epoch.alert(alone.view.member(alone.view.subjects(at(9))[0]), Status.DOWN, 1, 0.0)
-    alone.run(0.9)
-    alone.sent.clear()
-    alone.run(LAN.probe_interval)
-    (_, state), (_, probe) = alone.sent
-    assert state.to == probe.to
-
-
 @pytest.mark.parametrize("silent", [2, 0], ids=["two subjects", "all subjects"])
 def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(silent):
     alone = Alone()

@@ -54,6 +54,7 @@ class Checked:
             sent = self.context.outbox.drain()
             probes = [one for one in sent if isinstance(one.message, Probe)]
             assert all(one.message.sequence == self.check.number for one in probes)
+            assert all(one.to == sent[-1].to for one in sent if one not in probes), "it probes the same voter"
             self.states += [(now, one.message) for one in sent if one not in probes]
             self.probed += [(now, frozenset(one.to for one in probes))] if probes else []
             self.exchanged += [(now, sent[-1].to)] if has_exchanged else []

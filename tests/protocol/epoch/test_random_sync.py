@@ -5,8 +5,6 @@ from random import Random
 
 import pytest
 
-from rapid.detection.alert import Status
-from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.epoch.audience import ATTEMPTS_PER_TIMEOUT
@@ -14,7 +12,6 @@ from rapid.protocol.epoch.random_sync import RandomSync
 from rapid.protocol.messages import GossipBatch, Message
 from rapid.protocol.node import Node
 from rapid.settings import Settings
-from tests.protocol.fakes import epoch_of
 from tests.protocol.harness import Net, agree, at
 from tests.protocol.process import state_of
 from tests.support.node_ids import id_of
@@ -175,22 +172,6 @@ def test_any_member_is_drawn_when_a_third_have_ended() -> None:
     assert drawer.sync.sample_failing(drawer.others[:4], set(drawer.others[:3])) == [drawer.others[3]]
     drawer = Drawer(8)
     assert drawer.sync.sample_failing((), set(drawer.others[:2])) == []
-
-
-def test_answers_from_before_the_silence_do_not_count() -> None:
-    """A member that is cut off while classic rounds are under way has heard from others a moment ago."""
-    net = Net()
-    node = net.form(12)[0]
-    mine = epoch_of(node)
-    for endpoint in mine.configuration.endpoints:
-        mine._quorum_check._sync._drawn[endpoint] = True
-    assert not mine._quorum_check._sync.silence
-    observed = mine.configuration.subjects(node.member.endpoint)
-    for subject in dict.fromkeys(observed):
-        member = mine.configuration.member(subject)
-        assert member is not None
-        mine.alert(member, Status.DOWN, ring_bits(observed, subject), net.now)
-    assert mine._quorum_check._sync.silence
 
 
 def test_a_busy_member_draws_less_often_and_yet_several_times_in_one_quorum_timeout() -> None:

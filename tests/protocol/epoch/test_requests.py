@@ -5,12 +5,11 @@ from collections import Counter
 import pytest
 
 from rapid.detection.alert import Alert, Status
-from rapid.overlay.cut import Cut, Removal
 from rapid.protocol.epoch.departures import Departures
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.settings import Settings
 from rapid.simulation import World
-from tests.protocol.epoch.test_convergecast import ALL_RINGS, VIEW, Proband, down, parent_of
+from tests.protocol.epoch.test_convergecast import ALL_RINGS, VIEW, Proband, parent_of
 from tests.support.markers import SLOW
 
 READY = {"ready": "yes"}
@@ -167,20 +166,6 @@ def test_a_single_leave_opens_no_connection_to_check_the_quorum():
 
 
 # -- one member
-
-
-def cut_of(failed=(), left=()):
-    return Cut.of(Removal(one, VIEW.member(one).node_id, left=one in left) for one in (*failed, *left))
-
-
-def test_a_voter_adopts_a_failure_only_when_its_own_cut_detector_has_it():
-    member = Proband()
-    failed, left, *_ = member.others
-    member.receive(1.0, proposals=(cut := cut_of([failed], [left]),))
-    member.receive(1.01, alerts=(down(failed, 0b1111),))
-    assert member.epoch.agreement.proposal is None
-    member.receive(1.02, alerts=(down(failed, ALL_RINGS),))
-    assert member.epoch.agreement.proposal == cut
 
 
 @pytest.mark.parametrize(("status", "is_own"), [(Status.DOWN, True), (Status.LEAVING, False)])

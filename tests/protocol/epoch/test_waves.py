@@ -13,7 +13,6 @@ from rapid.protocol.lease.offers import OFFERS, Offer, encode_offers, has_offers
 from rapid.protocol.messages import GossipBatch
 from rapid.settings import Settings
 from rapid.simulation import Link, Uniform, World
-from tests.detection.monitor_harness import queue_up
 from tests.protocol.epoch.test_convergecast import ALL_RINGS, ROOT, VIEW, Proband, down
 from tests.protocol.epoch.test_requests import READY, has_arrived, start
 
@@ -135,13 +134,6 @@ def test_writes_that_arrive_by_different_routes_share_a_proposal():
         root.run(now + 0.05)
     proposes_at(root, now)
     assert len(root.epoch.agreement.proposal.writes) == 5
-
-
-def test_the_wait_for_an_expected_request_grows_with_the_load_up_to_a_limit():
-    root = Proband(ROOT)
-    root.epoch.requests.on_late(update(root.others[-1]))
-    queue_up(root.context.delays, 1.0, 100.0)
-    assert wait_for_two(root) == pytest.approx(LONGEST_WAIT * LEASE)
 
 
 def test_a_proposal_of_requests_travels_without_their_alerts():

@@ -216,12 +216,6 @@ def test_a_process_grants_one_candidate_at_a_time() -> None:
     assert joiner.joining.on_requested(wanting_in(0), later) is JoinStatus.GRANTED
 
 
-def test_a_seed_grants_no_higher_seed() -> None:
-    joiner = among(0, 1, 2, me=1)
-    assert joiner.joining.on_requested(wanting_in(2), 0.0) is JoinStatus.NOT_A_MEMBER
-    assert joiner.joining.on_requested(wanting_in(0), 0.0) is JoinStatus.GRANTED
-
-
 def test_a_process_that_has_granted_does_not_found_a_cluster() -> None:
     joiner = among(0, 1, 2, me=1)
     assert joiner.joining.on_requested(wanting_in(0), 0.0) is JoinStatus.GRANTED

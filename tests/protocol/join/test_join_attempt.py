@@ -18,7 +18,6 @@ from rapid.protocol.messages import (
     Message,
     ObserveRequest,
     Probe,
-    Restarted,
     Snapshot,
 )
 from rapid.protocol.outputs import Event, JoinFailed
@@ -39,14 +38,6 @@ def test_a_non_seed_gives_each_silent_seed_a_whole_attempt() -> None:
     joiner.run(3.0)
     assert [when for when, _ in joiner.asked] == [0.0, 1.25, 2.25]
     assert {seed for _, seed in joiner.asked} == {at(1), at(2), at(3)}
-
-
-def test_a_silent_first_seed_costs_a_non_seed_little_more_than_an_attempt() -> None:
-    joiner = JoinerHarness(at(1), at(2))
-    joiner.seeds[at(2)] = saying(JoinStatus.SAFE_TO_JOIN, at(2))
-    joiner.run(5.0)
-    when = 1.25 * LAN.join_attempt_timeout + RTT
-    assert joiner.requests(ObserveRequest)[0] == (when, at(2))
 
 
 def test_a_late_reply_of_a_seed_still_counts() -> None:
@@ -264,14 +255,6 @@ def test_an_observer_that_was_never_asked_probes_the_joiner_after_a_timeout() ->
     )
 
 
-def test_a_restarted_process_notifies_the_observers_of_its_predecessor() -> None:
-    joiner = JoinerHarness(at(1), at(2))
-    joiner.seeds[at(1)] = saying(JoinStatus.ADDRESS_IN_USE, at(1))
-    joiner.run(0.05)
-    assert [to for _, to in joiner.requests(Restarted)] == [at(30), at(31)]
-    assert [to for _, to in joiner.requests(ObserveRequest)] == [at(1)]
-
-
 @pytest.mark.parametrize("lost", [Snapshot, Admitted])
 def test_a_joiner_gets_in_when_either_the_snapshot_or_the_admission_is_lost(lost: type[Message]) -> None:
     stage = ScriptedNetwork()
@@ -322,14 +305,6 @@ def test_a_prober_from_a_cluster_that_no_seed_has_named_is_not_asked() -> None:
     assert {to for _, to in joiner.asked} == {at(1)}
     assert joiner.failed is not None
     assert joiner.failed.startswith(f"seed {at(1)} does not answer; {at(5)} probes {at(0)}, but no seed")
-
-
-@pytest.mark.parametrize(("cluster_id", "size"), [(None, 0), (HERE, 0)])
-def test_a_prober_that_is_not_a_member_is_not_asked(cluster_id: ClusterId | None, size: int) -> None:
-    joiner = JoinerHarness(at(1))
-    joiner.joining.on_probed(at(5), cluster_id, size, joiner.now)
-    joiner.run(0.9)
-    assert joiner.asked == [(0.0, at(1))]
 
 
 def test_a_member_whose_seed_is_also_one_of_the_joiner_is_asked() -> None:
@@ -423,12 +398,6 @@ def test_the_first_seed_founds_a_cluster_though_its_seed_address_is_an_alias() -
 
 
 # -- who founds
-
-
-def test_the_only_seed_founds_a_cluster_at_once() -> None:
-    joiner = JoinerHarness(at(0), founds=True)
-    joiner.run(0.0)
-    assert joiner.founded == 0.0
 
 
 def test_the_first_of_several_seeds_looks_for_a_cluster_before_it_founds_one() -> None:

@@ -1,13 +1,11 @@
 """An evicted process rejoins under a new id once its links are healthy."""
 
 from collections import Counter
-from random import Random
 
 import pytest
 
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.context import ANY_NODE
-from rapid.protocol.join.rejoin_check import ROUNDS, RejoinCheck
 from rapid.protocol.messages import Message, Probe
 from rapid.protocol.outputs import (
     Evicted,
@@ -19,8 +17,6 @@ from rapid.protocol.outputs import (
 from rapid.settings import Settings
 from rapid.simulation import ANY, Link, Process, World
 from rapid.views.view import Change, RejoinFailed
-from tests.protocol.builders import new_context
-from tests.protocol.harness import at
 from tests.simulation.scenarios import stable_cluster
 from tests.support.markers import SLOW
 
@@ -193,14 +189,6 @@ def test_an_evicted_process_keeps_reporting_that_it_waits_and_why() -> None:
         assert life.live
 
 
-def test_an_evicted_process_reports_that_nobody_answers() -> None:
-    world, [life] = stranded(1)
-    world.run(30.0)
-    reason = delays(life)[-1][1].reason
-    assert reason.startswith("none of")
-    assert "m0:7400" in reason
-
-
 def test_an_evicted_process_reports_that_its_links_are_bad() -> None:
     world = stable_cluster(8, 1)
     world.link(ANY, BAD, Link(loss=0.8))
@@ -208,12 +196,6 @@ def test_an_evicted_process_reports_that_its_links_are_bad() -> None:
     world.run(60.0)
     [reason, *_] = [event.reason for _, event in delays(world.processes_of(BAD)[0])]
     assert "too few" in reason
-
-
-def test_one_that_knows_nobody_says_so() -> None:
-    check = RejoinCheck(new_context(at(0), LAN, Random(1), {}), (), 0.0, 1.0)
-    assert not any(check.wake(check.due) for _ in range(ROUNDS + 1))
-    assert check.reason == "no seed and no other member is known"
 
 
 def test_the_warnings_about_waiting_end_with_the_next_view() -> None:

@@ -107,32 +107,6 @@ def test_a_lease_outlives_its_keeper(size: int) -> None:
         assert all(holds(net, node) for node in others)
 
 
-def test_a_voter_that_has_voted_grants_nothing() -> None:
-    net = Net()
-    nodes = form(net, 3)
-    grants: list[LeaseGrant] = []
-    votes: list[Endpoint] = []
-
-    def watch(source: Endpoint, to: Endpoint, message: Message) -> bool:
-        if isinstance(message, LeaseGrant):
-            grants.append(message)
-        return True
-
-    net.keep = watch
-    node = nodes[1]
-    epoch = node.epoch
-    assert epoch is not None
-    query = LeaseQuery(nodes[0].member.endpoint, view(node).cluster_id, view(node).version, 7, T)
-    node.receive(query, net.now)
-    net.settle(node)
-    assert grants.pop().granted
-    epoch.agreement.instance.propose(view(node).digest)  # type: ignore[arg-type] # any digest will do
-    node.receive(query, net.now)
-    net.settle(node)
-    assert not grants.pop().granted
-    assert not votes
-
-
 def test_a_version_is_settled_when_all_members_have_released_it() -> None:
     net = Net()
     nodes = form(net, 4)

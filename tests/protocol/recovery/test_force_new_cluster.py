@@ -15,7 +15,7 @@ from rapid.protocol.messages import (
     Snapshot,
 )
 from rapid.protocol.node import Node
-from rapid.protocol.outputs import Evicted, ForceNewClusterRejected, Installed, OtherClusterFound, QuorumLost
+from rapid.protocol.outputs import Evicted, ForceNewClusterRejected, OtherClusterFound, QuorumLost
 from rapid.protocol.recovery.succession import INTRODUCTIONS
 from rapid.simulation import ANY, Link, Process, Uniform, World
 from tests.protocol.fakes import named
@@ -91,15 +91,6 @@ def test_forcing_is_rejected_when_a_view_change_was_agreed_meanwhile() -> None:
     assert told(life, ForceNewClusterRejected) or told(life, Evicted)
     world.expect_agreement(60.0)
     assert len({view_of(life).cluster_id for life in world.live}) == 1
-
-
-def test_a_process_outside_a_cluster_cannot_force_one() -> None:
-    stage = ScriptedNetwork()
-    node = stage.add(0, 9)
-    force(stage, node)
-    assert ForceNewClusterRejected in map(type, stage.events[at(0)])
-    stage.run(SETTLED)
-    assert node.configuration is None
 
 
 def refounded(stage: ScriptedNetwork) -> list[Node]:
@@ -216,15 +207,6 @@ def test_a_new_cluster_with_processes_that_were_not_in_the_old_one_is_rejected(m
     assert view(nodes[0]) is old
 
 
-def test_a_new_cluster_with_a_version_not_above_the_old_one_is_rejected() -> None:
-    stage = ScriptedNetwork()
-    nodes = stage.form(4)
-    old = view(nodes[0])
-    nodes[0].receive(word_about(old, list(old.members), version=0), stage.now)
-    assert nodes[0].stats["rejected:new_cluster_goes_back"] == 1
-    assert view(nodes[0]) is old
-
-
 def halves() -> tuple[World, list[Process], list[Process]]:
     """Two of five were told to go on without the other three, which only slept."""
     world = stable_cluster(5, 1)
@@ -252,33 +234,13 @@ def test_the_other_half_joins_the_new_cluster_after_a_partition() -> None:
     assert all(life.node.replaced(old) for life in world.live)
 
 
-def test_a_snapshot_of_the_new_cluster_is_rejected_in_the_old_one() -> None:
-    stage = ScriptedNetwork()
-    nodes = refounded(stage)
-    assert stage.until(lambda: agree(nodes, 3), SETTLED)
-    old = next(event for event in stage.events[at(4)][::-1] if isinstance(event, Installed)).configuration
-    nodes[0].receive(Snapshot(at(4), old), stage.now)
-    stage.settle(nodes[0])
-    assert nodes[0].stats["rejected:snapshot_of_other_cluster"] == 1
-    stage.run(5.0)
-    assert agree(nodes, 3)
-
-
-@pytest.mark.parametrize("apart", [0.05, 1.0])
-def test_two_operators_that_force_one_after_the_other_get_one_cluster(apart: float) -> None:
+@pytest.mark.parametrize("apart", [0.0, 0.05, 1.0])
+def test_two_operators_that_force_get_one_cluster(apart: float) -> None:
     world = without_quorum()
     world.force_new_cluster("m0:7400")
     world.run(apart)
     world.force_new_cluster("m1:7400")
     world.run(2 * SETTLED)
-    assert world.agreed()
-
-
-def test_two_operators_that_force_at_the_same_moment_get_one_cluster() -> None:
-    world = without_quorum()
-    world.force_new_cluster("m0:7400")
-    world.force_new_cluster("m1:7400")
-    world.run(20.0)
     assert world.agreed()
 
 

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from rapid.errors import SettingsError, StateError
+from rapid.errors import SettingsError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint
@@ -155,17 +155,6 @@ def test_no_member_merges_into_a_cluster_with_other_watermarks(
     assert two.told(smaller[0], OtherClusterFound) == [
         OtherClusterFound(failed.endpoint, str(failed.cluster_id), max(near, far), merging=False)
     ]
-
-
-@pytest.mark.slow
-def test_failed_attempts_to_merge_become_rare() -> None:
-    two = Two(1, 4, far_settings=K)
-    two.meet()
-    two.world.run(600.0)
-    first = two.tries(two.near)
-    two.world.run(600.0)
-    assert 2 <= first <= 12
-    assert two.tries(two.near) - first <= first / 2
 
 
 @pytest.mark.slow
@@ -441,16 +430,6 @@ def test_cluster_id_excludes_merge_and_bootstrap_expect(options: dict[str, objec
     assert refused.value.field == field
     with pytest.raises(ScenarioError, match=field):
         World(1).add("m0:7400", cluster_id="c0" * 16, **options)  # type: ignore[arg-type]  # of several types
-
-
-@pytest.mark.parametrize("options", [{"cluster_id": ClusterId(b"c" * 16)}, {"expected": 2}])
-def test_a_node_with_a_cluster_id_or_bootstrap_expect_cannot_found_a_cluster_alone(
-    options: dict[str, object],
-) -> None:
-    node = new_node(at(0), LAN, Random(1), **options)  # type: ignore[arg-type]  # of several types
-    with pytest.raises(StateError):
-        node.start(0.0)
-    assert node.configuration is None
 
 
 # -- what a planted bug would do

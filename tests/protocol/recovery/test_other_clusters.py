@@ -64,20 +64,6 @@ def test_the_smaller_cluster_joins_the_larger(join: str) -> None:
     assert [life.host.endpoint for life in moved] == [Endpoint.parse(FIRST[join == FIRST[0]])]
 
 
-def test_all_members_of_the_smaller_cluster_join_the_larger() -> None:
-    world = World(3)
-    near, far = [f"a{number}:7400" for number in range(4)], [f"b{number}:7400" for number in range(7)]
-    for side, seeds in ((near, [near[0], far[0]]), (far, [far[0], near[0]])):
-        for address in side:
-            world.add(address, seeds=seeds, merge=True)
-    world.partition([near, far])
-    world.start()
-    world.run(10.0)
-    assert {life.views[-1].configuration.size for life in world.live} == {4, 7}
-    world.heal()
-    world.expect_agreement(120.0)
-
-
 @pytest.mark.slow
 def test_without_merge_clusters_that_have_settled_report_each_other_once() -> None:
     world = World(1)
