@@ -12,7 +12,8 @@ from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint
 from rapid.protocol.epoch.audience import VOTERS_TOLD, asked
 from rapid.protocol.epoch.epoch import Epoch
-from rapid.protocol.leave_procedure import LeaveProcedure, announce
+from rapid.protocol.lease.offers import OFFERS
+from rapid.protocol.leave_procedure import LINGER, LeaveProcedure, announce
 from rapid.protocol.messages import GossipBatch, Leaving
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
@@ -164,3 +165,18 @@ def test_a_leaver_counts_as_spare_only_when_it_would_know_of_other_leavers(has_f
     leaver.departure.check.list_silent = lambda *_: []
     leaver.departure.wake(epoch, due)
     assert (leaver.departure.due == due) is has_flooded
+
+
+@pytest.mark.parametrize(("left", "works", "lingers"), [(9, True, True), (8, True, False), (9, False, False)])
+def test_many_leavers_end_at_different_times_if_the_others_work(left, works, lingers) -> None:
+    view = Configuration.of(
+        CLUSTER, 7, [*map(named, range(left)), named(20, **{OFFERS: "[]"} if works else {})], LAN.k
+    )
+    successor = view.apply(
+        Cut.of(Removal(one.endpoint, one.node_id, left=True) for one in map(named, range(left)))
+    )
+    departure = Leaver().departure
+    departure.spare_others(view, successor, 100.0)
+    departure.on_decided(successor, 100.0)
+    assert departure.on_heard(successor.version) is not lingers
+    assert (100.0 + LINGER[0] * LAN.lease <= departure.due <= 100.0 + LINGER[1] * LAN.lease) is lingers

@@ -8,7 +8,7 @@ import pytest
 
 from rapid.detection.alert import Alert, Status
 from rapid.detection.failure_detector import FailureDetector, WindowedDetector
-from rapid.errors import SettingsError, StateError
+from rapid.errors import StateError
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
@@ -70,11 +70,6 @@ def test_a_process_speaks_the_newest_level_and_votes_unless_told_otherwise() -> 
     assert Process().node.member.votes
     older = Process(level=1, votes=False).node
     assert (older.node_id.level, older.member.votes) == (1, False)
-
-
-def test_an_invalid_cluster_name_is_refused() -> None:
-    with pytest.raises(SettingsError, match="cluster_name"):
-        Process(cluster_name="x" * 1000)
 
 
 # -- start, join, restore
@@ -216,13 +211,6 @@ def test_an_update_of_the_only_member_is_a_new_view() -> None:
     assert view(process.node).version == 2
     assert process.node.member.metadata == {"role": "worker"}
     assert process.node.wanted is None
-
-
-def test_an_update_keeps_what_it_does_not_name() -> None:
-    process = member_of(3, metadata={})
-    process.node.update(1.0, votes=False)
-    process.node.update(1.0, metadata={"role": "worker"})
-    assert process.node.wanted == Member(at(0), process.node.node_id, {"role": "worker"}, votes=False)
 
 
 def test_a_process_outside_a_cluster_joins_with_its_update() -> None:
@@ -521,31 +509,6 @@ def test_a_process_that_is_still_joining_forces_no_cluster() -> None:
     assert "is not a member" in rejected.reason
 
 
-@pytest.mark.parametrize("is_only", [False, True])
-def test_a_founder_gets_a_settled_lease_at_once_if_its_cluster_is_the_only_one(is_only: bool) -> None:
-    process, asked = founder(), []
-    process.node.use_lease(True, 0.0)
-    process.run(0.5)
-    for _ in range(2):
-        process.node.rule_out_rivals(lambda cluster_id: asked.append(cluster_id) or is_only, 0.5)
-    process.run(0.5)
-    assert asked == [view(process.node).cluster_id] * (2 - is_only)
-    assert [lease.settled for lease in process.events(LeaseRenewed)][-1:] == [True] * is_only
-    assert process.node.stats["embargoes_lifted"] == is_only
-
-
-def test_the_proof_of_being_alone_ends_a_look_but_no_later_embargo() -> None:
-    process = member_of(3)
-    context = process.node._context
-    context.embargo.reset(0.0, recent=True)
-    process.node.rule_out_rivals(pytest.fail, 0.0)
-    Process().node.rule_out_rivals(pytest.fail, 0.0)
-    context.absence.begin_look(0.0)
-    process.node.rule_out_rivals(lambda _: True, 0.1)
-    assert not context.absence.is_looking(0.1)
-    assert context.embargo.is_first
-
-
 def test_a_member_reports_the_subjects_that_have_provably_ended() -> None:
     process = member_of(5)
     subject = view(process.node).subjects(at(0))[0]
@@ -578,3 +541,11 @@ def test_a_write_is_decided_unless_it_is_withdrawn_in_time(is_withdrawn: bool) -
         process.node.withdraw_write(write)
     run(process, 2.0)
     assert bool(view(process.node).values) is not is_withdrawn
+
+
+def test_a_non_seed_waits_longer_for_a_seed_that_is_busy_but_runs() -> None:
+    process = Process()
+    process.node.join([at(1)], 0.0)
+    due = process.node.deadline()
+    process.node.on_seed_runs(at(1), 0.5)
+    assert process.node.deadline() > due

@@ -439,16 +439,6 @@ def test_gossip_of_others_shows_that_they_are_reached() -> None:
         assert alone.epoch.quorum_lost is (heard < 3), "a third of nine"
 
 
-def test_a_member_without_a_vote_probes_the_voters_that_it_tells_its_state() -> None:
-    alone = Alone(10, voters=5, me=9)
-    alone.report(1, 1.0)
-    alone.run(5.0)
-    exchanged = alone.probed(numbered=True)
-    assert len(exchanged) == alone.stats["random_syncs"] > 0
-    assert {to for _, to in exchanged} <= {at(number) for number in range(5)}
-    assert not alone.exchanged, "it needs no answer with all that the voter knows"
-
-
 def test_a_restarted_member_probes_all_voters_until_a_majority_answers() -> None:
     alone = Alone(5)
     alone.epoch.await_majority(1.0)

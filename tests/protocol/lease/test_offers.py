@@ -22,9 +22,11 @@ from rapid.overlay.member import (
 from rapid.protocol.lease.drift import at_least
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.lease.offers import (
+    LONGEST,
     OFFERS,
     UNPACKED_LIMIT,
     Offer,
+    OutlastingOffer,
     encode_offers,
     has_offers,
     pack_offers,
@@ -145,3 +147,10 @@ def test_the_default_leases_of_both_releases_have_one_label_until_a_member_offer
     assert (durations.held, durations.label) == (own, label)
     durations.follow(configuration(member(1), member(2, 4.0)), 0.0)
     assert (durations.held, durations.label) == (4.0, 4.0)
+
+
+def test_work_that_outlasts_a_move_has_its_hand_off_time_only_once_it_is_hurried():
+    offer = Offer("shards", "jobs", 4.0, handoff=3.0)
+    outlasting = OutlastingOffer.of(offer)
+    assert outlasting.handoff == LONGEST
+    assert outlasting.hurry() == offer.hurry() == offer._replace(active=False)

@@ -251,10 +251,12 @@ def test_a_member_without_work_fetches_one_lease_for_all_neighbours_that_ask() -
     holder = Holder()
     holder.context.lease.use(False, 0.0)
     [fetch] = holder.hears(LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True))
+    assert (fetch.message.sender, fetch.message.relay) == (holder.context.me, False)
     assert holder.hears(LeaseRequest(at(9), HERE, 7, 6, LAN.lease, relay=True), 0.1) == []
     answer = Lease(fetch.to, HERE, 7, fetch.message.number, 0.0, settled=True, installed=True)
     assert holder.hears(replace(answer, number=answer.number + 1), 0.2) == []
     assert [(one.to, one.message.age) for one in holder.hears(answer, 0.2)] == [(at(1), 0.0), (at(9), 0.1)]
+    assert holder.context.stats["leases_relayed"] == 2
 
 
 @pytest.mark.parametrize(("has_claim", "keepers"), [(True, 1), (False, 0)])

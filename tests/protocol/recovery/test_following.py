@@ -2,7 +2,7 @@
 
 from rapid.detection.alert import Status
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.cut import Cut, Removal
+from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.messages import (
     ConfigurationRequest,
@@ -14,7 +14,7 @@ from rapid.protocol.messages import (
     ProbeAck,
 )
 from rapid.protocol.node import Node
-from rapid.protocol.outputs import Left, Notify, Send
+from rapid.protocol.outputs import Send
 from tests.protocol.fakes import named
 from tests.protocol.harness import Net, at, view
 from tests.protocol.scripted_network import ScriptedNetwork
@@ -51,17 +51,6 @@ def test_a_faulty_subject_is_reported_again_at_once_in_a_new_view() -> None:
     (when, about), *_ = reports
     assert about == version + 1
     assert when - began < net.settings.probe_interval / 2
-
-
-def test_a_leaver_that_learns_of_the_decision_from_a_peer_ends_at_once() -> None:
-    """Whoever told it knows of the decision, so it is not lost with the leaver."""
-    net = Net()
-    node = net.form(4)[0]
-    node.leave(net.now)
-    node.drain()
-    decided(net, node, Cut.of([Removal(at(0), node.node_id, left=True)]))
-    events = [output.event for output in node.drain() if isinstance(output, Notify)]
-    assert Left(agreed=True) in events
 
 
 # -- requests

@@ -57,3 +57,9 @@ def test_a_new_foreign_seed_has_all_missing_ones_asked_if_they_are_half(seeds, r
     for seed, now in (7, 0.0), (8, 0.1), (8, 0.5), (9, LAN.probe_timeout), (9, 5.0):
         rule.on_foreign(number_seed(at(seed)), now)
     assert [to for to, _ in process.sent(Probe)] == [at(7), at(8), at(9)] * rounds
+
+
+def test_a_seed_with_another_secret_is_foreign():
+    process, _, _ = prepare((8,))
+    process.node.on_tls_mismatch(at(8), 1.0)
+    assert process.events(Outranked) == [Outranked(FOREIGN_CLUSTER)]
