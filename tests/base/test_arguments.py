@@ -113,7 +113,7 @@ def test_a_running_member_refuses_arguments_that_are_not_valid() -> None:
             refuses(call, rapid.SettingsError, message)
 
 
-@pytest.mark.parametrize("value", ["true", "no", 1])
+@pytest.mark.parametrize("value", ["true", "false", "", 1])
 def test_a_flag_is_true_or_false(value: Any) -> None:
     for name in ("rejoin", "merge"):
         with pytest.raises(rapid.SettingsError, match=f"{name}: expected True or False"):
@@ -121,14 +121,3 @@ def test_a_flag_is_true_or_false(value: Any) -> None:
     for name in ("mutual", "verify_address"):
         with pytest.raises(rapid.TLSError, match=f"{name}: expected True or False"):
             rapid.TLS(ca="a", certificate="b", key="c", **{name: value})
-
-
-@pytest.mark.parametrize("text", ["false", ""])
-def test_text_is_no_truth_value(text: str) -> None:
-    given: Any = text
-    for field in ("rejoin", "merge"):
-        with pytest.raises(rapid.SettingsError, match=f"{field}: .*True or False"):
-            rapid.Cluster("127.0.0.1:0", **{field: given})
-    for field in ("mutual", "verify_address"):
-        with pytest.raises(rapid.TLSError, match=f"{field}: .*True or False"):
-            rapid.TLS(ca="a", certificate="b", key="c", **{field: given})

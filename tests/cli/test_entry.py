@@ -56,7 +56,8 @@ def test_an_agent_that_cannot_listen_says_so_and_has_status_1() -> None:
         port = taken.getsockname()[1]
         status, out, err = finished("agent", "--listen", f"127.0.0.1:{port}")
     assert status == 1
-    assert err.startswith(f"rapid agent: cannot listen on 127.0.0.1:{port}: ")
+    [line] = err.splitlines()
+    assert line.startswith(f"rapid agent: cannot listen on 127.0.0.1:{port}: Address already in use")
     assert out == "collecting True True\n"
 
 

@@ -79,13 +79,6 @@ def test_a_negation_inside_a_chain_needs_parentheses():
 
 
 @given(CHAINS)
-@settings(max_examples=50, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(suppress_health_check=list(HealthCheck))
 def test_a_chain_of_operators_keeps_its_value_or_is_refused(chain):
-    compare_or_refuse(chain)
-
-
-@pytest.mark.verify
-@given(CHAINS)
-@settings(max_examples=4000, deadline=None, suppress_health_check=list(HealthCheck))
-def test_thousands_of_chains_keep_their_value_or_are_refused(chain):
     compare_or_refuse(chain)

@@ -4,7 +4,6 @@ import sqlite3
 from contextlib import closing
 from unittest.mock import patch
 
-import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -69,15 +68,6 @@ LIMITS = st.sampled_from([search.SMALL, 3])
 
 
 @given(rows=tables(), policy=policies(), choices=LIMITS)
-@settings(max_examples=50, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(suppress_health_check=list(HealthCheck))
 def test_a_plan_is_the_best_of_all_placements(rows: Tables, policy: str, choices: int) -> None:
-    check(rows, policy, choices)
-
-
-@pytest.mark.verify
-@pytest.mark.timeout(3600)
-@given(rows=tables(), policy=policies(), choices=LIMITS)
-@settings(max_examples=10_000, deadline=None, suppress_health_check=list(HealthCheck))
-@pytest.mark.bulk
-def test_a_plan_is_the_best_of_all_placements_for_thousands(rows: Tables, policy: str, choices: int) -> None:
     check(rows, policy, choices)

@@ -12,14 +12,16 @@ from tests.support.processes import run_command
 
 SEARCH = """
 from hypothesis import Phase, settings
-settings.register_profile("planted", phases=[Phase.generate], database=None)
+settings.register_profile(
+    "planted", max_examples=10_000, deadline=None, derandomize=True, phases=[Phase.generate]
+)
 settings.load_profile("planted")
 from tests.declarative import {0}
 {0}.{1}()
 """
 """A failure is not reduced to a smaller one: it is expected."""
-PROGRAM = ("test_program", "test_the_program_allows_what_the_policy_does_for_thousands")
-PLAN = ("test_oracle", "test_a_plan_is_the_best_of_all_placements_for_thousands")
+PROGRAM = ("test_program", "test_the_program_allows_what_the_policy_does")
+PLAN = ("test_oracle", "test_a_plan_is_the_best_of_all_placements")
 FINDS = {"search": PLAN, "reasons": PLAN}
 """What finds the bugs of a module, if it is not the comparison of whole programs."""
 

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from contextlib import closing
 from time import monotonic
 
-import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from ortools.sat.python import cp_model_helper as sat
@@ -83,15 +82,6 @@ STATES = st.lists(tables(), min_size=5, max_size=5)
 
 
 @given(policy=policies(), states=STATES)
-@settings(max_examples=50, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(suppress_health_check=list(HealthCheck))
 def test_the_program_allows_what_the_policy_does(policy: str, states: list[Tables]) -> None:
-    check(policy, states)
-
-
-@pytest.mark.verify
-@pytest.mark.timeout(3600)
-@given(policy=policies(), states=STATES)
-@settings(max_examples=5_000, deadline=None, suppress_health_check=list(HealthCheck))
-@pytest.mark.bulk
-def test_the_program_allows_what_the_policy_does_for_thousands(policy: str, states: list[Tables]) -> None:
     check(policy, states)

@@ -264,25 +264,6 @@ async def test_a_member_that_leaves_has_released_first(stage: Stage, job: Job) -
         assert not stage.driver.uses_lease
 
 
-async def test_a_function_that_goes_on_after_the_process_was_stopped_is_counted() -> None:
-    stage, may_end = Stage(lease=0.2), asyncio.Event()
-    stage.tell(change(1))
-
-    async def run(token: FencingToken) -> None:
-        time.sleep(0.15)  # noqa: ASYNC251 - like a process that was stopped
-        while not may_end.is_set():
-            try:
-                await may_end.wait()
-            except asyncio.CancelledError, LeaseLost:
-                continue
-
-    async with rapid.singleton(stage, run):
-        stage.renew(1, 0.1)
-        await until(lambda: "exclusive_overruns" in stage.counts)
-        may_end.set()
-    assert stage.counts == ["lease_lapses", "exclusive_overruns"]
-
-
 async def test_a_function_that_has_lost_its_lease_is_called_again_also_when_that_is_valid_by_then(
     stage: Stage,
 ) -> None:

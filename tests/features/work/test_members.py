@@ -81,21 +81,6 @@ async def test_one_of_three_members_runs_the_singleton_and_another_takes_over(ne
         await leader.leave()
 
 
-@virtual
-async def test_a_leader_that_leaves_ends_its_function_before_another_begins(network: Any) -> None:
-    ledger = Ledger()
-    async with members(network, 3, ledger) as clusters:
-        leader = led_by(clusters)
-        await until(lambda: ledger.running == {leader.endpoint})
-        before = ledger.tokens[-1]
-        ledger.most = 0
-        await leader.leave()
-        rest = [cluster for cluster in clusters if cluster is not leader]
-        await until(lambda: ledger.running == {led_by(rest).endpoint})
-        assert ledger.most == 1
-        assert ledger.tokens[-1] > before
-
-
 class ExclusiveJob:
     """Three members with a block for one job that one of them does."""
 

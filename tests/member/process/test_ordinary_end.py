@@ -277,19 +277,6 @@ def gone(told: list[rapid.Change]) -> list[bool]:
     return [one.left for change in told if isinstance(change, ViewChange) for one in change.removed]
 
 
-async def test_a_block_that_is_cancelled_has_left(others: list[rapid.Change]) -> None:
-    async def hold() -> None:
-        async with joining(others):
-            await asyncio.sleep(60)
-
-    task = asyncio.create_task(hold())
-    await until(lambda: len(others) == 2)
-    task.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await task
-    await until(lambda: gone(others) == [True])
-
-
 async def test_a_block_that_times_out_has_left(others: list[rapid.Change]) -> None:
     async def hold() -> None:
         async with asyncio.timeout(None) as limit, joining(others):

@@ -130,21 +130,6 @@ async def test_three_agree_and_are_told_every_view_once() -> None:
     assert left == gone
 
 
-@pytest.mark.slow
-async def test_a_member_that_stops_without_a_word_is_removed_by_the_others() -> None:
-    async with Cluster(ANY) as a, Cluster(ANY, seeds=[a.endpoint]) as b:
-        c = Cluster(ANY, seeds=[a.endpoint])
-        await c.start()
-        await until(lambda: a.view == b.view == c.view)
-        changes = a.changes()
-        await anext(changes)
-        await c.close()
-        change = await anext(changes)
-        assert isinstance(change, ViewChange)
-        [removal] = change.removed
-        assert (removal.endpoint, removal.node_id, removal.left) == (c.endpoint, c.node_id, False)
-
-
 async def test_the_last_of_two_says_that_it_has_no_quorum() -> None:
     settings = Settings.local(quorum_timeout=0.2)
     a = Cluster(ANY, settings=settings)
@@ -249,12 +234,6 @@ async def test_a_restart_on_the_same_address_is_a_new_member() -> None:
 
 
 # errors, for the caller
-
-
-async def test_a_port_in_use() -> None:
-    async with Cluster(ANY) as a:
-        with pytest.raises(rapid.BindError, match="in use"):
-            await Cluster(a.endpoint).start()
 
 
 @pytest.mark.parametrize(

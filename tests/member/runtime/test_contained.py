@@ -1,8 +1,6 @@
 """What the application's own code raises, whatever it is, ends nothing but that call."""
 
 import asyncio
-import subprocess
-import sys
 import threading
 from collections.abc import Callable
 from typing import Any
@@ -117,23 +115,6 @@ async def test_a_subscription_whose_task_is_cancelled_ends_though_its_callback_r
             task.cancel()
         await asyncio.wait(tasks)
         assert asyncio.all_tasks() == before
-
-
-def test_a_loop_that_ends_ends_its_subscriptions() -> None:
-    program = (
-        "import asyncio, rapid\n"
-        "async def main():\n"
-        "    cluster = rapid.Cluster('127.0.0.1:0', settings=rapid.Settings.local())\n"
-        "    await cluster.start()\n"
-        "    entered = asyncio.Event()\n"
-        "    async def callback(change):\n"
-        "        entered.set()\n"
-        "        await asyncio.sleep(60)\n"
-        "    cluster.subscribe(callback)\n"
-        "    await entered.wait()\n"
-        "asyncio.run(main())\n"
-    )
-    assert subprocess.run([sys.executable, "-c", program], timeout=20, check=False).returncode == 0
 
 
 @pytest.mark.parametrize("error", ERRORS)

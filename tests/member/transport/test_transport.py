@@ -421,7 +421,8 @@ async def test_garbage_is_counted_and_the_server_goes_on() -> None:
 @on_library_loop
 async def test_garbage_on_the_raw_port_hurts_nobody() -> None:
     async with peer() as a, peer() as b:
-        for noise in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 4096, bytes(range(256)) * 64, b""):
+        junk, preface = bytes(range(256)) * 64, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+        for noise in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 4096, junk, preface + junk, b""):
             reader, writer = await asyncio.open_connection(*b.me)
             writer.write(noise)
             if not noise:

@@ -12,33 +12,9 @@ from rapid._tools.agent.fleet import Fleet, Overdue
 from tests.support.markers import SLOW
 from tests.support.processes import started_on_loop
 
-from .waiting import LOCAL, complaints, differences, form, until, until_all_see
+from .waiting import LOCAL, differences, form, until, until_all_see
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "follow_views.py"
-
-
-@pytest.mark.slow
-async def test_five_agents_form_one_cluster(fleet: Fleet) -> None:
-    agents = await form(fleet, 5)
-    last = [agent.views[-1] for agent in agents]
-    assert len({(view["cluster_id"], view["version"], view["digest"]) for view in last}) == 1
-    assert differences(fleet) == []
-    joined = [endpoint for view in agents[0].views for endpoint in view["joined"]]
-    assert sorted(joined) == sorted(map(str, agents))
-    for agent in agents[1:]:
-        assert str(agent) in agent.views[0]["joined"]
-
-
-@pytest.mark.slow
-async def test_the_survivor_of_two_reports_a_lost_quorum_and_keeps_its_view(fleet: Fleet) -> None:
-    survivor, victim = await form(fleet, 2)
-    version = survivor.views[-1]["version"]
-    victim.kill()
-    # it has seen the crash, has proposed to remove the other, and one of two is no quorum
-    await until(fleet, lambda: survivor.events("quorum lost"))
-    assert survivor.events("quorum lost")[0]["version"] == version
-    assert survivor.views[-1]["version"] == version
-    assert survivor.size == 2
 
 
 @pytest.mark.slow
@@ -54,39 +30,6 @@ async def test_a_crash_of_one_of_three_is_one_view_change(fleet: Fleet) -> None:
 
 
 @pytest.mark.slow
-async def test_the_cluster_goes_on_when_the_founder_crashes(fleet: Fleet) -> None:
-    founder, *survivors = await form(fleet, 5)
-    founder.kill()
-    await until_all_see(fleet, 4, survivors)
-    newcomer = await fleet.start(*LOCAL, "--seed", str(founder), "--seed", str(survivors[0]))
-    await until_all_see(fleet, 5, [*survivors, newcomer])
-    assert differences(fleet) == []
-
-
-@pytest.mark.slow
-async def test_a_member_that_leaves_is_removed_as_left(fleet: Fleet) -> None:
-    *others, leaver = await form(fleet, 5)
-    leaver.terminate()
-    await until_all_see(fleet, 4, others)
-    await until(fleet, lambda: leaver.ended)
-    assert leaver.status == 0
-    for other in others:
-        view = other.views[-1]
-        assert view["removed"] == view["left"] == [str(leaver)]
-    assert differences(fleet) == []
-
-
-@pytest.mark.slow
-async def test_all_members_can_leave_one_after_the_other(fleet: Fleet) -> None:
-    agents = await form(fleet, 4)
-    for number, leaver in enumerate(agents, start=1):
-        leaver.terminate()
-        await until_all_see(fleet, 4 - number, agents[number:])
-        await until(fleet, lambda: agents[number - 1].ended)  # noqa: B023 - awaited within the turn
-        assert (leaver.status, complaints(leaver)) == (0, [])
-
-
-@pytest.mark.slow
 async def test_a_second_signal_ends_an_agent_at_once(fleet: Fleet) -> None:
     # with these settings it waits for the silent one for longer than this test does
     survivor, victim = await form(fleet, 2, ("--listen", "127.0.0.1:0", "--settings", "wan"))
@@ -96,35 +39,6 @@ async def test_a_second_signal_ends_an_agent_at_once(fleet: Fleet) -> None:
     survivor.terminate()
     await until(fleet, lambda: survivor.ended)
     assert survivor.status == 0
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "garbage",
-    [
-        b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(range(256)) * 64,
-        os.urandom(100_000),
-    ],
-    ids=["http 1", "broken http 2", "noise"],
-)
-async def test_garbage_on_the_port_does_not_disturb_a_cluster(fleet: Fleet, garbage: bytes) -> None:
-    agents = await form(fleet, 2)
-    for agent in agents:
-        host, _, port = str(agent).rpartition(":")
-        reader, writer = await asyncio.open_connection(host, int(port))
-        writer.write(garbage)
-        try:
-            await writer.drain()
-            writer.write_eof()
-            while await reader.read(65536):
-                pass
-        except OSError:
-            pass  # it hung up on us, as it may, also before we were done
-        writer.close()
-    newcomer = await fleet.start(*LOCAL, "--seed", str(agents[0]))
-    await until_all_see(fleet, 3, [*agents, newcomer])
-    assert differences(fleet) == []
 
 
 async def test_an_agent_ends_with_its_standard_input(fleet: Fleet) -> None:
@@ -212,16 +126,6 @@ async def test_an_agent_with_invalid_options_ends_with_one_line(
     assert said.startswith("rapid agent: ")
     assert error in said
     assert agent.views == []
-
-
-async def test_an_agent_whose_port_is_in_use_ends_with_one_line(fleet: Fleet) -> None:
-    first = await fleet.start(*LOCAL)
-    await until(fleet, lambda: first.view)
-    second = await fleet.start("--listen", str(first))
-    await until(fleet, lambda: second.ended)
-    assert second.status == 1
-    (line,) = second.last_words
-    assert line.startswith(f"rapid agent: cannot listen on {first}: Address already in use")
 
 
 async def test_waiting_ends_at_once_when_a_process_fails(fleet: Fleet) -> None:

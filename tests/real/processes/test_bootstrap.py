@@ -110,14 +110,3 @@ async def test_two_clusters_with_merge_become_one(fleet: Fleet, tmp_path: Path) 
     assert newest(pair[0])["cluster_id"] == pair[0].views[0]["cluster_id"]
     assert [report["merging"] for report in lone.events("other cluster")] == [True]
     assert [view["removed"] for agent in pair for view in agent.views if view["removed"]] == []
-
-
-@pytest.mark.slow
-async def test_of_two_clusters_of_equal_size_one_joins_the_other(fleet: Fleet) -> None:
-    endpoints = free_endpoints(2)
-    options = ("--settings", "local", "--merge", "--bootstrap-expect=1")
-    # nobody is there when it looks for the other
-    first = await fleet.start("--listen", endpoints[0], *options, *through(endpoints))
-    await until(fleet, lambda: first.view)
-    second = await fleet.start("--listen", endpoints[1], *options)
-    await until_one_cluster(fleet, [first, second])

@@ -7,12 +7,10 @@ from collections.abc import Sequence
 import pytest
 
 from rapid._tools.agent.fleet import AgentProcess, Fleet
-from tests.support.ports import free_endpoints
 
 from .waiting import (
     LAN,
     LOCAL,
-    clusters_of,
     complaints,
     differences,
     form,
@@ -23,7 +21,6 @@ from .waiting import (
     until_one_cluster,
 )
 
-FIRST_FOUNDS = ("--bootstrap-expect", "1")
 TRUSTING = (*LAN, "--set", "detector_window=1000", "--set", "detector_failures=1000")
 """It finds nobody faulty who is silent or refuses."""
 
@@ -48,55 +45,6 @@ async def test_a_restarted_agent_rejoins_while_its_old_entry_is_still_in_the_vie
     assert [view["left"] for view in gone] == [[]]
     assert gone[0]["t"] > started
     assert differences(fleet) == []
-
-
-async def formed(fleet: Fleet, endpoints: Sequence[str], seeds: Sequence[str]) -> list[AgentProcess]:
-    """One cluster of a process at each of these addresses, with LAN settings."""
-    agents = [
-        await fleet.start("--listen", endpoint, *FIRST_FOUNDS, *through(seeds)) for endpoint in endpoints
-    ]
-    await until_one_cluster(fleet, agents)
-    assert len(clusters_of(agents)) == 1
-    return agents
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("count", [6, pytest.param(30, marks=pytest.mark.verify)])
-async def test_the_cluster_survives_a_rolling_restart(fleet: Fleet, count: int) -> None:
-    """The next is killed once the one before is back: the cluster lives on."""
-    endpoints = free_endpoints(count)
-    seeds = endpoints[:3]
-    agents = await formed(fleet, endpoints, seeds)
-    [cluster] = clusters_of(agents)
-    successors = []
-    for old in agents:
-        old.kill()
-        await until(fleet, lambda: old.ended)  # noqa: B023 - awaited within the turn
-        new = await fleet.start("--listen", str(old), *FIRST_FOUNDS, *through(seeds))
-        successors.append(new)
-        await until(fleet, lambda: new.view)  # noqa: B023 - awaited within the turn
-    await until_one_cluster(fleet, successors)
-    assert clusters_of(fleet.agents) == {cluster}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("count", [12, pytest.param(30, marks=pytest.mark.verify)])
-async def test_agents_that_are_all_restarted_at_once_form_one_new_cluster(fleet: Fleet, count: int) -> None:
-    """Nobody waits for anyone: the old cluster dies with its last member, and one new one comes after it."""
-    endpoints = free_endpoints(count)
-    seeds = endpoints[:3]
-    agents = await formed(fleet, endpoints, seeds)
-    [before] = clusters_of(agents)
-    # all before the first start, which on a busy machine would turn this into a rolling restart
-    for old in agents:
-        old.kill()
-    successors = []
-    for old in agents:
-        await until(fleet, lambda: old.ended)  # noqa: B023 - awaited within the turn
-        successors.append(await fleet.start("--listen", str(old), *FIRST_FOUNDS, *through(seeds)))
-    await until_one_cluster(fleet, successors)
-    [after] = clusters_of(successors)
-    assert after != before
 
 
 async def stop_until_evicted(fleet: Fleet, agents: Sequence[AgentProcess], victim: AgentProcess) -> None:

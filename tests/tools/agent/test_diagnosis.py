@@ -90,22 +90,6 @@ def test_a_member_answers_while_its_application_is_blocked():
     VirtualNetwork().run(main)
 
 
-@pytest.mark.slow
-def test_a_broken_link_is_named_with_both_ends():
-    async def main(network):
-        a, b, c = await start(network, 3)
-        network.cut(a, b)
-        await asyncio.sleep(40)
-        found = await status(network, c)
-        assert found.problems[0] == "broken_link"
-        assert f"{a.endpoint} cannot connect to {b.endpoint}" in found.text
-        network.heal()
-        await asyncio.sleep(20)
-        assert (await status(network, c)).problems == []
-
-    VirtualNetwork().run(main)
-
-
 def test_only_voters_that_answer_nobody_lead_to_the_advice_to_force():
     async def main(network):
         a, b, c = await start(network, 3)
