@@ -305,14 +305,16 @@ async def check_cell(network, place, kind, behaviour):
 
 
 def list_cells():
-    """Every day, each place meets each kind and each behaviour. ``make verify`` runs all combinations."""
+    """By night, each pair of a place, a kind and a behaviour has run. ``make verify`` runs all triples."""
     in_virtual_time = [name for name in BEHAVIOURS if name != "is_unreferenced"]
     for at, place in enumerate(PLACES):
         for number, kind in enumerate(KINDS, at):
             for behaviour in BEHAVIOURS:
                 is_daily = behaviour == in_virtual_time[number % len(in_virtual_time)]
                 is_daily |= (kind, behaviour) == ("async_function", "is_unreferenced") and at < 5
-                yield pytest.param(place, kind, behaviour, marks=() if is_daily else pytest.mark.verify)
+                is_nightly = behaviour == "is_unreferenced" and kind == list(KINDS)[at % len(KINDS)]
+                rare = pytest.mark.slow if is_nightly else pytest.mark.verify
+                yield pytest.param(place, kind, behaviour, marks=() if is_daily else rare)
 
 
 @pytest.mark.parametrize(("place", "kind", "behaviour"), list(list_cells()))

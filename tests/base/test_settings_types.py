@@ -46,7 +46,7 @@ def test_the_settings_that_an_error_suggests_are_valid():
     assert isinstance(eval(re.search(r"Settings\.\w+\(.*?\)", str(refused.value))[0]), Settings)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "checker", [("mypy", "--follow-imports=silent"), ("basedpyright", "--level=error")], ids=str
 )

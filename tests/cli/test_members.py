@@ -67,8 +67,8 @@ async def test_the_status_carries_only_addresses():
     ("size", "value"),
     [
         (30, "\x01" * (METADATA_LIMIT - 1)),
-        pytest.param(10_000, "x" * 1000, marks=pytest.mark.verify),
-        pytest.param(MEMBERS_LIMIT, "x", marks=pytest.mark.verify),
+        pytest.param(10_000, "x" * 1000, marks=pytest.mark.slow),
+        pytest.param(MEMBERS_LIMIT, "x", marks=pytest.mark.slow),
     ],
     ids=["largest members", "most metadata", "most members"],
 )

@@ -231,10 +231,11 @@ async def test_bad_arguments_and_a_closed_port(status):
     assert (code, report["healthy"], {row["failure"] for row in report["members"]}) == (3, False, {"refused"})
 
 
-@pytest.mark.verify
-async def test_a_hundred_members_are_asked_once_each(status):
-    async with members(100, Settings.wan()) as cluster:
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [20, pytest.param(100, marks=pytest.mark.verify)])
+async def test_many_members_are_asked_once_each(status, size):
+    async with members(size, Settings.wan()) as cluster:
         await until(lambda: len({member.view.version for member in cluster}) == 1)
-        code, report = await status(cluster[50].endpoint, "--json")
-        assert (code, len(report["members"])) == (0, 100)
+        code, report = await status(cluster[size // 2].endpoint, "--json")
+        assert (code, len(report["members"])) == (0, size)
         assert {member.stats["status_requests"] for member in cluster} == {1}

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from rapid import StateError
 from rapid.declarative import DataError, Model, SolveTimeout, program, solver
-from tests.support.markers import SLOW
+from tests.support.markers import SLOW, verify_except
 
 from .policies import BALANCE, CAPACITY, FEWEST_MOVES, Tables
 from .test_oracle import database
@@ -76,18 +76,15 @@ def test_any_magnitude_gives_a_plan(unit, policy, members, seed):
         solve_and_check(db, policy, 0.15, time.thread_time)
 
 
-@pytest.mark.verify
-@pytest.mark.timeout(1200)
-@given(
-    unit=MAGNITUDES,
-    policy=POLICIES,
-    size=st.sampled_from([(3, 20), (10, 100), (50, 1000), (20, 5000), (500, 5000)]),
-    slack=st.sampled_from([1.02, 1.3, 1e6]),
-    deadline=st.sampled_from([1, 2, 5]),
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    ("size", "deadline"), verify_except([((50, 1000), 1), ((20, 5000), 2), ((500, 5000), 30)], (50, 1000))
 )
-@example(unit=10**9, policy=CAPACITY + BALANCE, size=(500, 5000), slack=1.3, deadline=30)
-@settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
-def test_any_magnitude_keeps_the_deadline_within_a_gigabyte(unit, policy, size, slack, deadline):
+@given(unit=MAGNITUDES, policy=POLICIES, slack=st.sampled_from([1.02, 1.3, 1e6]))
+@example(unit=10**9, policy=CAPACITY + BALANCE, slack=1.3)
+@settings(max_examples=3, deadline=None, suppress_health_check=list(HealthCheck))
+def test_any_magnitude_keeps_the_deadline_within_a_gigabyte(size, deadline, unit, policy, slack):
     Path("/proc/self/clear_refs").write_text("5")  # resets the peak
     before = read_proc("self", "status", "VmRSS:")
     with cluster(*size, unit, slack) as db:

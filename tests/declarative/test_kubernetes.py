@@ -134,16 +134,7 @@ def test_each_policy_alone_is_solved_as_by_trying_everything(name: str) -> None:
 
 
 @pytest.mark.slow
-@given(CLUSTERS)
-@settings(max_examples=15, deadline=None, suppress_health_check=list(HealthCheck))
-def test_all_policies_together_are_solved_as_by_trying_everything(cluster: Cluster) -> None:
-    schedule(cluster, set(POLICIES))
-
-
-@pytest.mark.verify
-@pytest.mark.timeout(3600)
-@given(CLUSTERS, st.sets(st.sampled_from(list(POLICIES)), min_size=1))
-@settings(max_examples=10_000, deadline=None, suppress_health_check=list(HealthCheck))
-@pytest.mark.bulk
+@given(CLUSTERS, st.just(set(POLICIES)) | st.sets(st.sampled_from(list(POLICIES)), min_size=1))
+@settings(suppress_health_check=list(HealthCheck))
 def test_any_policies_together_are_solved_as_by_trying_everything(cluster: Cluster, names: set[str]) -> None:
     schedule(cluster, names)

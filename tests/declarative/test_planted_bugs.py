@@ -77,7 +77,7 @@ BUGS = {
 }
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("name", BUGS)
 def test_a_planted_bug_is_found(name: str, tmp_path: Path) -> None:

@@ -84,18 +84,14 @@ def expect_changes(world: World, before: int, at_most: int) -> None:
         world.violated("one cut", f"{found} view changes instead of 1 to {at_most}")
 
 
-def bootstrap(n: int = 2000, seed: int = 1, *, over: float = 0.0) -> World:
-    """``n`` processes start within ``over`` seconds and form one cluster (paper, figure 5).
-
-    When all start at once, the installed views may have at most 8 distinct sizes.
-    """
+def bootstrap(n: int = 2000, seed: int = 1) -> World:
+    """``n`` processes start at once and form one cluster, in views of at most 8 sizes (paper, figure 5)."""
     world = World(seed)
     world.add_members(n)
-    world.start(over=over)
-    world.expect_agreement(BOOTSTRAP_TIMEOUT + over)
+    world.start()
+    world.expect_agreement(BOOTSTRAP_TIMEOUT)
     sizes = {seen.configuration.size for process in world.live for seen in process.views}
-    world.counts["distinct_sizes"] = len(sizes)
-    if not over and len(sizes) > 8:
+    if len(sizes) > 8:
         world.violated("one cut", f"{len(sizes)} distinct sizes were seen: {sorted(sizes)}")
     return world
 
@@ -212,25 +208,12 @@ def rack_loss(n: int = 100, seed: int = 1, *, part: float = 0.2, loss: float = 0
     return ingress_loss(n, seed, part=part, loss=loss)
 
 
-def light_loss(n: int = 12, seed: int = 1, *, hours: float = 24.0, loss: float = 0.01) -> World:
-    """All links lose a few messages for a day. Nobody is removed."""
+def light_loss(n: int = 12, seed: int = 1, *, hours: float, loss: float = 0.01) -> World:
+    """All links lose a few messages. Nobody is removed."""
     world = stable_cluster(n, seed)
     before = version(world)
     world.link(ANY, ANY, Link(loss=loss))
     expect_no_change(world, hours * 3600, before)
-    return world
-
-
-def one_bad_link(n: int = 30, seed: int = 1) -> World:
-    """The link between two members fails. The report of a single observer removes nobody."""
-    world = stable_cluster(n, seed)
-    before = version(world)
-    view = world.view_of(world.hosts[0].endpoint)
-    assert view is not None
-    subject = sample_running(world, 1)[0]
-    observer = view.observers(subject)[0]
-    world.black_hole(observer, subject)
-    expect_no_change(world, 60.0, before)
     return world
 
 

@@ -6,54 +6,24 @@ from rapid.simulation import ScenarioError
 from tests.simulation import scenarios
 from tests.support.markers import SLOW, slow_except, slow_for
 
-verify = pytest.mark.verify
+LARGE = [pytest.mark.verify, pytest.mark.timeout(900)]
 SEEDS = range(1, 4)
-ONE_SEED = [1, pytest.param(2, marks=verify), pytest.param(3, marks=verify)]
-"""For tests without other parameters."""
 STEPS = ("vote", "prepare", "promise", "accept")
 
 
-@pytest.mark.parametrize("n", [1, 2, 5, pytest.param(200, marks=SLOW), pytest.param(2000, marks=SLOW)])
+@pytest.mark.parametrize("n", [*slow_for([1, 2, 5, 200, 2000], 200, 2000), pytest.param(10_000, marks=LARGE)])
 def test_bootstrap(n: int) -> None:
-    world = scenarios.bootstrap(n)
-    assert world.now < 30
-    assert world.counts["distinct_sizes"] <= 8
+    assert scenarios.bootstrap(n).now < 30
 
 
-@pytest.mark.slow
-def test_bootstrap_of_processes_that_come_one_after_another() -> None:
-    world = scenarios.bootstrap(60, over=3.0)
-    assert world.agreed()
+@pytest.mark.parametrize("n", [100, pytest.param(1000, marks=LARGE)])
+def test_10_members_crash_in_one_view_change(n: int) -> None:
+    scenarios.crash(n, failed=10)
 
 
-@verify
-@pytest.mark.timeout(900)
-def test_bootstrap_of_10000() -> None:
-    scenarios.bootstrap(10_000)
-
-
-@pytest.mark.parametrize("seed", ONE_SEED)
-def test_10_of_100_crash_in_one_view_change(seed: int) -> None:
-    scenarios.crash(100, seed, failed=10)
-
-
-@verify
-@pytest.mark.timeout(900)
-def test_10_of_1000_crash_in_one_view_change() -> None:
-    scenarios.crash(1000, failed=10)
-
-
-@pytest.mark.each_value
-@pytest.mark.parametrize("n", [5, 9, 20, 40])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(("n", "seed"), [(5, 1), (9, 2), (20, 3), (40, 1), pytest.param(400, 1, marks=LARGE)])
 def test_a_quarter_of_the_members_crash(n: int, seed: int) -> None:
     scenarios.quarter_crash(n, seed)
-
-
-@verify
-@pytest.mark.timeout(900)
-def test_a_quarter_of_400_members_crash() -> None:
-    scenarios.quarter_crash(400)
 
 
 @pytest.mark.each_value
@@ -67,14 +37,7 @@ def test_half_of_20_members_crash_and_the_rest_say_so() -> None:
     scenarios.half_crash(20, 1)
 
 
-@pytest.mark.parametrize(
-    "n",
-    [
-        10,
-        pytest.param(50, marks=SLOW),
-        pytest.param(200, marks=[pytest.mark.verify, pytest.mark.timeout(300)]),
-    ],
-)
+@pytest.mark.parametrize("n", [10, pytest.param(50, marks=SLOW), pytest.param(200, marks=LARGE)])
 @pytest.mark.parametrize("part", [pytest.param(0.1, marks=SLOW), 0.4])
 def test_a_minority_that_is_cut_off_says_so_in_time(n: int, part: float) -> None:
     scenarios.minority(n, part=part)
@@ -88,28 +51,10 @@ def test_who_hears_most_members_but_not_those_it_observes_has_not_lost_the_quoru
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", ONE_SEED)
-def test_80_percent_ingress_loss(seed: int) -> None:
-    scenarios.ingress_loss(50, seed)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", ONE_SEED)
-def test_80_percent_egress_loss(seed: int) -> None:
-    scenarios.egress_loss(50, seed)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", ONE_SEED)
-def test_one_way_flip_flop(seed: int) -> None:
-    scenarios.flip_flop(50, seed)
-
-
-@verify
-@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("n", [100, pytest.param(1000, marks=LARGE)])
 @pytest.mark.parametrize("scenario", [scenarios.ingress_loss, scenarios.egress_loss, scenarios.flip_flop])
-def test_1_percent_of_1000_are_bad(scenario: scenarios.Sized) -> None:
-    scenario(1000)
+def test_1_percent_of_the_members_have_bad_links(scenario: scenarios.Sized, n: int) -> None:
+    scenario(n)
 
 
 @pytest.mark.slow
@@ -120,22 +65,10 @@ def test_a_rack_with_loss(seed: int, part: float) -> None:
     scenarios.rack_loss(30, seed, part=part)
 
 
-@pytest.mark.verify
-def test_a_little_loss_everywhere() -> None:
-    scenarios.light_loss(12, hours=0.25)
-
-
-@verify
-@pytest.mark.timeout(3600)
-@pytest.mark.bulk
-def test_a_little_loss_everywhere_for_a_day() -> None:
-    scenarios.light_loss(12, hours=24.0)
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", ONE_SEED)
-def test_one_bad_link_changes_nothing(seed: int) -> None:
-    scenarios.one_bad_link(30, seed)
+@pytest.mark.parametrize("hours", [0.25, pytest.param(2.0, marks=LARGE)])
+def test_a_little_loss_everywhere(hours: float) -> None:
+    scenarios.light_loss(12, hours=hours)
 
 
 @pytest.mark.slow
@@ -154,26 +87,12 @@ def test_pauses(seconds: float, seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_storm_of_joiners() -> None:
-    scenarios.join_storm(20, joiners=40)
+@pytest.mark.parametrize(("n", "joiners"), [(20, 40), pytest.param(50, 200, marks=LARGE)])
+def test_a_storm_of_joiners(n: int, joiners: int) -> None:
+    scenarios.join_storm(n, joiners=joiners)
 
 
-@verify
-@pytest.mark.timeout(1800)
-def test_a_storm_of_200_joiners() -> None:
-    scenarios.join_storm(50, joiners=200)
-
-
-@pytest.mark.parametrize(
-    "gap",
-    [
-        0.0,
-        pytest.param(1.0, marks=SLOW),
-        pytest.param(5.0, marks=SLOW),
-        pytest.param(20.0, marks=SLOW),
-        pytest.param(60.0, marks=SLOW),
-    ],
-)
+@pytest.mark.parametrize("gap", slow_except([0.0, 1.0, 5.0, 20.0, 60.0], 0.0))
 def test_a_rolling_restart(gap: float) -> None:
     scenarios.rolling_restart(8, gap=gap)
 

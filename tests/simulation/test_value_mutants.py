@@ -46,9 +46,7 @@ def a_forced_cluster_drops_values(plant):
         pytest.param(all_racing_writes_win, WritingPowerLoss, "values", marks=SLOW),
         pytest.param(a_write_is_set_without_comparing, WritingPowerLoss, "values", marks=SLOW),
         pytest.param(a_view_change_drops_untouched_values, WritingPowerLoss, "I7", marks=SLOW),
-        pytest.param(
-            a_write_is_offered_in_one_epoch_only, WritingFleet, "still waits", marks=pytest.mark.verify
-        ),
+        pytest.param(a_write_is_offered_in_one_epoch_only, WritingFleet, "still waits", marks=SLOW),
         (a_forced_cluster_drops_values, WritingForcing, "predecessor"),
     ],
 )

@@ -1,4 +1,4 @@
-"""Marks some of a test's parameters as slow."""
+"""Marks some of a test's parameters as ``slow`` or ``verify``."""
 
 import pytest
 
@@ -8,21 +8,26 @@ _Param = type(pytest.param())
 
 def slow_for(values, *names):
     """Return the parameters, with the named ones marked. A name is a value, its ``__name__``, or an id."""
-    return _mark(values, names, slow=True)
+    return _mark(values, names, SLOW, named=True)
 
 
 def slow_except(values, *names):
     """Return the parameters, with all but the named ones marked."""
-    return _mark(values, names, slow=False)
+    return _mark(values, names, SLOW, named=False)
 
 
-def _mark(values, names, *, slow):
+def verify_except(values, *names):
+    """Return seeds or sizes, with all but the named ones left to ``make verify``."""
+    return _mark(values, names, pytest.mark.verify, named=False)
+
+
+def _mark(values, names, mark, *, named):
     cases = [one if isinstance(one, _Param) else _wrap(one) for one in values]
     if unknown := [name for name in names if not any(_is_named(case, name) for case in cases)]:
         raise ValueError(f"no parameter has the name {unknown[0]!r}")
     return [
-        pytest.param(*case.values, id=case.id, marks=[*case.marks, SLOW])
-        if any(_is_named(case, name) for name in names) == slow
+        pytest.param(*case.values, id=case.id, marks=[*case.marks, mark])
+        if any(_is_named(case, name) for name in names) == named
         else case
         for case in cases
     ]

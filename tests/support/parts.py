@@ -16,7 +16,7 @@ PATHS = {
     EVERYDAY: """
         overlay detection consensus protocol proto views test_public_surface.py
         protocol/clusters/test_rapid_paper.py
-        simulation/test_scenarios.py::test_10_of_100_crash_in_one_view_change
+        simulation/test_scenarios.py::test_10_members_crash_in_one_view_change
         simulation/test_scenarios.py::test_a_quarter_of_the_members_crash
         simulation/test_scenarios.py::test_half_of_20_members_crash_and_the_rest_say_so
 
@@ -62,15 +62,21 @@ def part_of(item):
     return SLOW if item.get_closest_marker("slow") else _find_part(item.nodeid)
 
 
-def find_spare(items):
-    """Return the combinations of ``each_value`` that are left to ``make verify``."""
+def mark_combinations(items):
+    """Apply ``each_value``: a merge runs each value, a night each pair but those with a seed."""
     tests = defaultdict(dict)
     for item in items:
         if item.get_closest_marker("each_value") and not item.get_closest_marker("verify"):
-            values = {name: repr(value) for name, value in item.callspec.params.items()}
-            tests[item.nodeid.partition("[")[0]][item.nodeid] = values
-    spare = {case for combinations in tests.values() for case in combinations.keys() - few(combinations)}
-    return [item for item in items if item.nodeid in spare]
+            tests[item.nodeid.partition("[")[0]][item.nodeid] = item
+    for cases in tests.values():
+        each_value = few({name: _list_values(item) for name, item in cases.items()}, 1)
+        each_pair = few({name: _list_values(item, "seed") for name, item in cases.items()}, 2, each_value)
+        for name in cases.keys() - each_value:
+            cases[name].add_marker("slow" if name in each_pair else "verify")
+
+
+def _list_values(item, *without):
+    return {name: repr(value) for name, value in item.callspec.params.items() if not name.endswith(without)}
 
 
 def pytest_addoption(parser):
@@ -114,8 +120,7 @@ def pytest_ignore_collect(collection_path, config):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config, items):
-    for item in find_spare(items):
-        item.add_marker("verify")
+    mark_combinations(items)
     yield  # pytest selects by marker and keyword
     if chosen := config.getoption("part"):
         config.hook.pytest_deselected(items=[item for item in items if part_of(item) not in chosen])

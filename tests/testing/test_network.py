@@ -17,7 +17,7 @@ from rapid.testing import Network
 from tests.member.transport.authority import CertificateAuthority
 
 
-@pytest.mark.verify  # docs/guides/testing.md has a shorter one
+@pytest.mark.slow
 async def test_shards_move_to_the_majority_and_back_without_overlap(
     rapid_network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

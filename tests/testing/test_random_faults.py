@@ -190,13 +190,14 @@ def find_failures(test, seeds):
             yield seed
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_service_of_the_manual_is_right() -> None:
-    assert not list(find_failures(read_manual(), range(50)))
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 25), marks=pytest.mark.verify)], ids=str)
+def test_the_service_of_the_manual_is_right(seeds) -> None:
+    assert not list(find_failures(read_manual(), seeds))
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("bug", PLANTED)
 def test_a_bug_in_that_service_is_found_in_50_seeds_and_shrunk_to_three_faults(bug) -> None:

@@ -15,7 +15,7 @@ def test_a_random_world_keeps_the_promises(seed):
     assert counts["grants"] > 10
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", ["takeover", "room", "withdraw"])
 def test_the_worlds_find_a_planted_bug(rule, monkeypatch):
     RULES[rule][-1](monkeypatch)

@@ -81,7 +81,7 @@ async def test_a_distant_listener_is_told(network, fault):
     assert await is_told(network, fault)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "owner", "name", "bug"),
     [

@@ -177,7 +177,7 @@ def hide(words):
     return plant
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "faults"),
     [

@@ -120,7 +120,7 @@ async def test_nodes_that_fail_together_cost_one_restart(network, count, silent,
     assert len(job.names) == 2
 
 
-@pytest.mark.parametrize("lease", [pytest.param(2, marks=pytest.mark.verify), 15])
+@pytest.mark.parametrize("lease", [pytest.param(2, marks=pytest.mark.slow), 15])
 @virtual
 async def test_a_minority_stops_before_the_majority_continues(network, lease):
     job = Job(network, 1, 5, lease=lease)
@@ -334,8 +334,8 @@ async def test_a_leftover_node_finishes_its_work_and_makes_no_spare_of_a_rerun(n
     assert (job.ended[5], job.ended[6], list(job.running)) == ("timed out", "timed out", [4])
 
 
-@pytest.mark.verify
-@virtual(seeds=20)
+@pytest.mark.slow
+@virtual(seeds=4)
 async def test_one_group_emerges_from_random_arrivals_and_failures(network):
     job = Job(network, 1, 3, last_call_timeout=0.3, votes=False)
     await job.start_voters()

@@ -79,7 +79,7 @@ async def test_a_shard_that_keeps_failing_moves_alone(lab):
     assert failures[:3] == [1, 2, 3]
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("moves", [False, True])
 async def test_a_hung_loop_makes_its_member_not_ready_and_its_work_moves_on_request(lab, moves):
     a, b = await lab.network.start(2)

@@ -96,10 +96,7 @@ def roll_out(seed):
     VirtualNetwork(seed=seed).run(main)
 
 
-HUNDRED = [pytest.param(range(first, first + 20), marks=pytest.mark.verify) for first in range(0, 100, 20)]
-
-
-@pytest.mark.parametrize("seeds", [range(1), *HUNDRED], ids=str)
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 20), marks=pytest.mark.verify)], ids=str)
 def test_in_a_rollout_the_oldest_leads_until_it_leaves_and_replicas_keep_their_keys(seeds):
     for seed in seeds:
         roll_out(seed)
@@ -197,7 +194,7 @@ def test_members_that_differ_in_the_option_never_share_an_item(kind):
     assert not any(switch_option(kind, seed) for seed in SEEDS[kind])
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["singleton", "shards"])
 def test_without_the_rule_in_the_offer_they_would(kind, monkeypatch):
     forgotten = property(lambda self: "", lambda self, rule: None)

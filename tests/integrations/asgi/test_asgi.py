@@ -194,7 +194,7 @@ async def test_websockets_and_streams_go_to_the_owner_and_end_with_its_shard(rap
         assert await stream.next() == {"type": "http.response.body"}
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_the_status_says_whether_a_failed_request_may_have_run(rapid_network: Network) -> None:
     async with replicas(rapid_network, timeout=1.5) as (a, b):
         key = b.key

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import threading
 from contextlib import ExitStack, contextmanager
+from itertools import product
 
 import pytest
 
@@ -44,14 +45,7 @@ else:
     cluster.start()
     wait()
 """
-WAYS = [
-    ("blocking", signal.SIGTERM),
-    *(
-        pytest.param(style, signal.SIGINT, marks=pytest.mark.verify)
-        for style in ("async", "blocking", "at exit")
-    ),
-    pytest.param("async", signal.SIGTERM, marks=pytest.mark.verify),
-]
+WAYS = [*product(["async", "blocking"], [signal.SIGTERM, signal.SIGINT]), ("at exit", signal.SIGINT)]
 
 
 @contextmanager

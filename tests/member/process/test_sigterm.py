@@ -11,7 +11,7 @@ import pytest
 from rapid import Settings, blocking
 from tests.member.process.test_ordinary_end import founder, removal
 from tests.real.platforms.isolation import unshare
-from tests.support.markers import slow_except, slow_for
+from tests.support.markers import slow_except
 from tests.support.processes import run_command
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="SIGTERM cannot be handled")
@@ -255,23 +255,18 @@ def run(seed, how, path="", launcher=()):
 
 @pytest.mark.parametrize(
     "how",
-    slow_for(
+    slow_except(
         [
             "blocking",
             "in a long call",
-            *(
-                pytest.param(how, marks=pytest.mark.verify)
-                for how in (
-                    "started on a thread",
-                    "holding the library's lock",
-                    "second member",
-                    "restored before a long call",
-                    "invalid handler",
-                    "holding the GIL",
-                )
-            ),
+            "started on a thread",
+            "holding the library's lock",
+            "second member",
+            "restored before a long call",
+            "invalid handler",
+            "holding the GIL",
         ],
-        "in a long call",
+        "blocking",
     ),
 )
 def test_the_member_leaves_and_the_signal_ends_the_process(how):
@@ -288,10 +283,9 @@ def test_the_member_leaves_and_the_signal_ends_the_process(how):
             "chained later",
             "chained earlier",
             "removed from asyncio",
-            *(
-                pytest.param(how, marks=pytest.mark.verify)
-                for how in ("around uvicorn", "removed from uvloop", "chained over a thread's member")
-            ),
+            "around uvicorn",
+            "removed from uvloop",
+            "chained over a thread's member",
         ],
         "chained later",
     ),
@@ -303,7 +297,7 @@ def test_the_member_leaves_once_the_program_has_restored_the_default(how):
         assert removal(changes).left
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_a_member_with_exclusive_work_leaves():
     with blocking.Cluster("127.0.0.1:0", settings=Settings.local()) as cluster:
         changes = cluster.changes(30)
@@ -345,7 +339,7 @@ def test_further_signals_do_not_cut_the_wait_for_the_lease_short():
         assert removal(changes).left
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["turned off", "turned off, holding the GIL", "durable"])
 def test_other_members_do_not_leave(how, tmp_path):
     with founder() as (cluster, _):
@@ -362,7 +356,7 @@ def test_the_handlers_of_the_program_and_forked_children_are_untouched():
         assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_pid_1_leaves_and_exits():
     launcher = unshare("--pid", "--fork", "--kill-child")
     if not shutil.which("unshare") or subprocess.run([*launcher, "true"], check=False).returncode:

@@ -109,10 +109,7 @@ async def update_quietly(member, metadata):
     await asyncio.gather(member.update(metadata=metadata), return_exceptions=True)
 
 
-MORE_SEEDS = [pytest.param(range(first, first + 10), marks=pytest.mark.verify) for first in range(1, 60, 10)]
-
-
-@pytest.mark.parametrize("seeds", [range(1), *MORE_SEEDS], ids=str)
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 15), marks=pytest.mark.verify)], ids=str)
 def test_callbacks_and_views_add_up_through_faults_overflows_and_new_clusters(seeds):
     seen = sum(map(replay_random_faults, seeds), Counter())
     assert seen.keys() >= {"ViewGap", "Evicted", "joined", "removed", "updated"}

@@ -21,20 +21,25 @@ def test_one_of_three_stops_just_after_another_has_failed(tmp_path, way, extra):
     check(tmp_path, 1, (3, 1, 1), True, way, 0.2, extra)
 
 
-@pytest.mark.verify
-@pytest.mark.parametrize(("seed", "case"), list(enumerate(product(list_counts(), EXTRAS))), ids=str)
-def test_each_number_of_failures_and_leavers(tmp_path, seed, case):
-    counts, extra = case
-    rng = Random(seed)
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("seed", "counts"),
+    [pytest.param(*case, marks=[pytest.mark.verify] * (case[1][0] > 5)) for case in enumerate(list_counts())],
+    ids=str,
+)
+def test_each_number_of_failures_and_leavers(tmp_path, seed, counts):
+    rng, extra = Random(seed), EXTRAS[seed // 2 % len(EXTRAS)]  # with work and without
     check(tmp_path, seed, counts, rng.random() < 0.75, rng.choice(WAYS), rng.choice(OFFSETS), extra)
 
 
-@pytest.mark.verify
-@pytest.mark.parametrize(
-    ("seed", "case"), list(enumerate(product((True, False), WAYS, OFFSETS, EXTRAS[:2]))), ids=str
-)
-def test_each_way_out_at_each_offset(tmp_path, seed, case):
-    check(tmp_path, seed, (3, 1, 1), *case)
+@pytest.mark.slow
+@pytest.mark.each_value
+@pytest.mark.parametrize("extra", EXTRAS[:2])
+@pytest.mark.parametrize("offset", OFFSETS)
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("is_silent", [True, False])
+def test_each_way_out_at_each_offset(tmp_path, is_silent, way, offset, extra):
+    check(tmp_path, 1, (3, 1, 1), is_silent, way, offset, extra)
 
 
 def stop_one(way, settings=None, *, has_failure=False, **work):

@@ -150,7 +150,7 @@ def test_a_failover_makes_no_survivor_unready_and_prints_nothing(printed, silent
     VirtualNetwork().run(main)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", [1, 3])
 def test_a_long_hand_off_or_owning_nothing_makes_no_member_unready(voters):
     async def app(cluster):

@@ -177,7 +177,7 @@ def list_cases():
     for way in WAYS:
         yield pytest.param(way, enter_both)
         for enter in (enter_nothing, enter_shards, enter_subscription, enter_other_features):
-            yield pytest.param(way, enter, marks=pytest.mark.verify)
+            yield pytest.param(way, enter, marks=pytest.mark.slow)
 
 
 @pytest.mark.parametrize(("way", "enter"), list(list_cases()))

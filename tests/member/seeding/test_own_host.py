@@ -72,7 +72,7 @@ async def test_a_member_on_loopback_says_once_that_other_hosts_cannot_reach_it(p
     assert found.loopback_problem in found.seed_errors().values()
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_three_debian_hosts_form_a_cluster_or_say_why_not():
     trial = unshare("-nmu", "ip", "link", "add", "hub", "type", "bridge")
     if not shutil.which("unshare") or run_command(*trial, check=False).returncode:

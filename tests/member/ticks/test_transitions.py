@@ -87,15 +87,16 @@ def test_an_expression_that_matches_only_skipped_times_is_refused():
         CronTicks("* 2 * 3 0L", ZoneInfo("Europe/Berlin"))
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["Australia/Lord_Howe", "Pacific/Chatham", "America/Havana"])
 def test_ticks_follow_the_clock_of_pytz(name):
     for day in list_transitions(ZoneInfo(name), [2026]):
         check_around(pytz.timezone(name), day)
 
 
-@pytest.mark.verify
-def test_ticks_follow_the_clock_in_every_zone():
+@pytest.mark.slow
+@pytest.mark.parametrize("stride", [37, pytest.param(1, marks=pytest.mark.verify)])
+def test_ticks_follow_the_clock_in_every_zone(stride):
     """The years include Samoa's skipped day. Transitions that differ only in their week are tried once."""
     tried = set()
     for zone in map(ZoneInfo, sorted(available_timezones())):
@@ -103,5 +104,5 @@ def test_ticks_follow_the_clock_in_every_zone():
             clocks = (read_clock(zone, at) for at in range(day, day + DAY + 1, 15 * MINUTE))
             if (kind := tuple((clock.weekday(), clock.time()) for clock in clocks)) not in tried:
                 tried.add(kind)
-                check_around(zone, day)
+                check_around(zone, day, stride=stride)
     assert len(tried) > 50

@@ -103,7 +103,7 @@ async def test_an_unanswered_ping_ends_a_connection(
             assert a.failures == [(link.at, False)], "silence does not show that the process has ended"
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @on_library_loop
 async def test_an_idle_stream_is_pinged_for_ever_and_survives(monkeypatch: pytest.MonkeyPatch) -> None:
     """By default a client stops after two pings without data, and a server hangs up on the third."""
@@ -163,7 +163,7 @@ async def test_the_connect_timeout_is_grpcs_own_too() -> None:
             assert (await channel.stream_stream(METHOD)(timeout=15).code()).name == "UNAVAILABLE"
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @on_library_loop
 async def test_a_server_pings_a_connection_without_streams(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, seconds in (("SERVER_KEEPALIVE", 0.3), ("SERVER_PING_TIMEOUT", 0.3), ("UNUSED_TIMEOUT", 600.0)):

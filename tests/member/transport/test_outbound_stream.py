@@ -41,7 +41,7 @@ async def test_a_connected_peer_may_greet_late(monkeypatch):
         assert not a.failures
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.skipif(descriptor_limit() < 8192, reason="it needs thousands of sockets")
 @on_library_loop
 async def test_grpc_cancels_none_of_1500_streams_that_wait_for_a_seed():

@@ -192,7 +192,7 @@ def test_a_world_is_replayed_by_its_seed_and_its_checks_run(kind: type[RandomWor
     assert (first.problem, first.trace, first.hash) == (again.problem, again.trace, again.hash)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_no_kind_depends_on_the_hash_seed() -> None:
     seeds = [4, 7, 9, 25, 31, 32, 37, 39]
     program = f"from {run_seed.__module__} import run_seed\nprint([run_seed(s).hash for s in {seeds}])"

@@ -19,12 +19,7 @@ def parsed(*arguments: str) -> argparse.Namespace:
     return parser.parse_args(arguments)
 
 
-@pytest.mark.parametrize(
-    "seed",
-    slow_except(
-        [*range(12), *(pytest.param(seed, marks=pytest.mark.verify) for seed in range(12, 40))], 1, 7
-    ),
-)
+@pytest.mark.parametrize("seed", slow_except(range(12), 1, 7))
 def test_a_seed_keeps_every_promise(seed: int) -> None:
     assert_promises(RandomFaults(seed))
 

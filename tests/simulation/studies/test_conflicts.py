@@ -105,7 +105,7 @@ def by_chance(h: int, low: int, k: int = 10) -> float:
     return 2 * ways / comb(2 * k, k)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_figure_11_two_failed_members_conflict_as_often_as_chance_says() -> None:
     study = ConflictStudy(nodes=1002, failed=(2,), repetitions=1, published=True)
     for row in study.measure(Part(2, 0)):

@@ -8,7 +8,7 @@ from rapid.simulation import ScenarioError
 from rapid.simulation.studies.spectrum import PAPER_BOUND, SpectrumStudy
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_section_4_1_the_observer_graph_is_an_expander_at_every_size() -> None:
     study = SpectrumStudy(nodes=(60, 200, 1000), clusters=3)
     rows = study.combined(map(study.measure, study.parts()))

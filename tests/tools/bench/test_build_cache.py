@@ -108,7 +108,7 @@ def script(tmp_path, monkeypatch):
     return bench / "programs/kinship/build"
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_pip_installs_only_into_the_cache(script, tmp_path, monkeypatch):
     into, outside = tmp_path / "cache", tmp_path / "outside"
     (tmp_path / "pip.conf").write_text(f"[global]\nno-index = 1\nfind-links = {tmp_path}\nroot = {outside}\n")
@@ -132,7 +132,7 @@ def test_pip_installs_only_into_the_cache(script, tmp_path, monkeypatch):
     build_and_import()
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_a_registry_that_refuses_connections_is_named(script, tmp_path, monkeypatch):
     monkeypatch.setattr(Peer, "build_command", lambda _: ["/bin/sh", str(script), str(tmp_path / "cache")])
     with socket.socket() as closed, Progress(1) as progress:

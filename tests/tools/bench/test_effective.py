@@ -124,7 +124,7 @@ def test_the_export_does_not_guess_a_format(tmp_path, capsys):
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("has_stderr", [True, pytest.param(False, marks=pytest.mark.verify)])
+@pytest.mark.parametrize("has_stderr", [True, False])
 def test_the_runs_go_on_without_a_reader_and_warn_of_surprises(has_stderr, tmp_path):
     options = "idle --nodes 3 --members-per-process 2 --runs 1 --settle 0 --window 0.1 --simulated 5"
     reader, writer = os.pipe()

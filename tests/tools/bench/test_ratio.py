@@ -101,7 +101,7 @@ def test_separate_commands_and_a_side_without_success_are_marked(store, tmp_path
     assert "limit 1" in printed.err
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_two_commits_run_in_turn_each_with_its_own_code(tmp_path):
     shutil.copytree(ROOT / "rapid", tmp_path / "rapid")

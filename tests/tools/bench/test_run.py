@@ -32,7 +32,7 @@ def test_the_help_names_every_experiment(command: str, capsys: pytest.CaptureFix
     assert all(f"\n  {name} " in told for name in EXPERIMENTS) or command == "report"
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_every_experiment_runs_in_small(tmp_path: Path) -> None:
     file = tmp_path / "db"

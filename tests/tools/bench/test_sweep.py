@@ -160,11 +160,7 @@ def test_each_variant_is_a_series_in_every_plot(store):
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
-    "layout",
-    [
-        pytest.param("--peers rapid,rapid-embedded", marks=pytest.mark.verify),
-        "--members-per-process 2 --slow 2 --measure-only",
-    ],
+    "layout", ["--peers rapid,rapid-embedded", "--members-per-process 2 --slow 2 --measure-only"]
 )
 def test_members_run_the_variant_whatever_the_operators_variables(layout, tmp_path):
     options = f"bootstrap --nodes 3 --runs 1 --set 0 --vary k/lease=5/3s {layout}"
@@ -196,7 +192,7 @@ def test_members_that_ignore_the_variant_spoil_the_run(store, monkeypatch):
     assert "h=9" in spoiled.problem
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("experiment", "layout"),

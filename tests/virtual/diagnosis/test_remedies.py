@@ -220,7 +220,7 @@ async def test_not_a_member_of_a_cluster_that_has_ended(network, tmp_path, durab
 
 
 @pytest.mark.parametrize("choice", ["start", "replace", "release"])
-@pytest.mark.verify
+@pytest.mark.slow
 @virtual
 async def test_seat(network, choice):
     service = await Service(network, 3, durable=True).start(None)
@@ -236,7 +236,7 @@ async def test_seat(network, choice):
 
 
 @with_and_without_state
-@pytest.mark.verify
+@pytest.mark.slow
 @virtual
 async def test_no_answer_and_flapping(network, durable):
     service = await Service(network, 3, durable=durable).start(None)
@@ -267,7 +267,7 @@ async def test_broken_link(network):
     await heals(network, finding, c)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @virtual
 async def test_behind(network):
     service = await Service(network, 3, settings=rapid.Settings.lan(quorum_timeout=60)).start(None)
@@ -278,7 +278,7 @@ async def test_behind(network):
     await heals(network, finding, c)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @virtual
 async def test_network_degraded(network):
     addresses = (await Service(network, 5).start(None)).addresses

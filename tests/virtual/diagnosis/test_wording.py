@@ -10,7 +10,7 @@ from tests.virtual.diagnosis.reworded import restore
 from tests.virtual.diagnosis.stories import STORIES, tell
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_rewording_every_message_changes_no_diagnosis():
     reworded = json.loads(run_python("-m", "tests.virtual.diagnosis.reworded", cwd=ROOT).stdout)

@@ -26,7 +26,7 @@ def test_only_slow_joins_are_reported_if_all_replicas_are_replaced_at_once(monke
     assert (verdict.kind, verdict.mistakes, verdict.printed) == ("deploy beside a cluster that ends", [], [])
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", faulty.KINDS)
 def test_a_lasting_fault_is_named(kind):
     assert faulty.run_seed(faulty.KINDS.index(kind)).mistakes == []

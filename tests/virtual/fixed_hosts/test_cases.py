@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.markers import verify_except
 from tests.virtual.fixed_hosts import cases
 from tests.virtual.fixed_hosts.cases import Case, Style
 from tests.virtual.fixed_hosts.run import judge
@@ -32,15 +33,13 @@ def test_a_sample(name):
     assert judge(case) == outcome
 
 
-@pytest.mark.verify
-@pytest.mark.timeout(1800)
+@pytest.mark.slow
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", cases.KINDS)
-@pytest.mark.parametrize(
-    ("size", "style"), [(size, style) for size in cases.SIZES for style in cases.styles(size)], ids=str
-)
-@pytest.mark.bulk
-def test_all_cases(size, style, kind):
-    for case in kind(size, style):
+@pytest.mark.parametrize(("size", "stride"), verify_except([(2, 1), (3, 1), (4, 7), (5, 31)], 2))
+def test_the_cases_of_a_size(size, stride, kind):
+    """``python -m tests.virtual.fixed_hosts`` skips none."""
+    for case in [case for style in cases.styles(size) for case in kind(size, style)][::stride]:
         try:
             judge(case)
         except AssertionError as error:

@@ -1,8 +1,10 @@
 """Each story ends with one owner, or with a message whose remedy leads to one."""
 
+from random import Random
+
 import pytest
 
-from tests.support.markers import slow_for
+from tests.support.markers import slow_for, verify_except
 from tests.virtual.fixed_hosts.stories import (
     FORCED,
     LAYOUTS,
@@ -42,12 +44,13 @@ def test_a_sample(name):
     assert judge(story) == outcome
 
 
-@pytest.mark.verify
-@pytest.mark.timeout(1800)
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("count", verify_except([4, 40], 4))
 @pytest.mark.parametrize("layout", LAYOUTS)
-@pytest.mark.bulk
-def test_all_stories(layout):
-    for story in stories(layout):
+def test_stories_of_each_layout(layout, count):
+    """``python -m tests.virtual.fixed_hosts`` runs all."""
+    for story in Random(count).sample(list(stories(layout)), count):
         try:
             judge(story)
         except AssertionError as error:

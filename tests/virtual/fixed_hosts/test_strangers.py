@@ -83,9 +83,7 @@ def test_a_service_stays_stopped_if_contacts_outlast_their_seed(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "sizes", [(4, 7), pytest.param((7, 5), marks=pytest.mark.verify)], ids=["outranked", "outranking"]
-)
+@pytest.mark.parametrize("sizes", [(4, 7), (7, 5)], ids=["outranked", "outranking"])
 def test_a_restarted_replica_does_not_follow_a_contact_into_the_other_service(sizes):
     async def main(network):
         own, other, stranger = await meet(network, *sizes)
@@ -102,9 +100,7 @@ def test_a_restarted_replica_does_not_follow_a_contact_into_the_other_service(si
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "sizes", [(3, 6), pytest.param((6, 4), marks=pytest.mark.verify)], ids=["outranked", "outranking"]
-)
+@pytest.mark.parametrize("sizes", [(3, 6), (6, 4)], ids=["outranked", "outranking"])
 def test_a_seed_that_answers_from_another_address_relates_two_clusters_too(sizes):
     async def main(network):
         own, other = (Service(network, size) for size in sizes)

@@ -49,7 +49,7 @@ def test_without_a_fuzzer_inputs_are_drawn_at_random(
     assert "none that broke anything" in said
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_without_a_fuzzer_a_failing_input_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def breaks(data: bytes) -> None:
         assert not data

@@ -11,6 +11,7 @@ from rapid._member.seeding.witness import find_platform
 from rapid.protocol.clearance.siblings import Sibling, Siblings
 from rapid.protocol.clearance.witness import Details, Witness
 from rapid.testing import VirtualNetwork, virtual
+from tests.support.markers import verify_except
 
 from .platforms import Api
 
@@ -338,17 +339,17 @@ SCENARIOS = [
     other_services_delay_nothing_and_never_merge,
     unchanged_pods_resume_at_once_beside_a_silent_one,
     a_crashed_sidecar_ends_no_cluster,
-    pytest.param(a_long_wait_outlasts_five_minutes, marks=pytest.mark.verify),
+    pytest.param(a_long_wait_outlasts_five_minutes, marks=pytest.mark.slow),
 ]
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.verify) for seed in (1, 2, 3))])
+@pytest.mark.parametrize("seed", verify_except(range(2), 0))
 def test_scenario(scenario, seed):
     VirtualNetwork(seed=seed).run(scenario)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize(("scenario", "plant", "complaint"), PLANTED)
 def test_a_planted_bug_is_caught(scenario, plant, complaint, monkeypatch):
     plant(monkeypatch)

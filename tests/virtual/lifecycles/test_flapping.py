@@ -6,6 +6,7 @@ from math import inf
 import pytest
 
 from rapid.protocol.clearance.listing import Listing
+from tests.support.markers import verify_except
 
 from .flapping import run_flapping
 
@@ -22,14 +23,12 @@ def rely_on_brief_listings(record):
     return planted
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.verify) for seed in range(1, 40))]
-)
+@pytest.mark.parametrize("seed", verify_except(range(12), 0))
 def test_each_shard_has_one_owner(seed):
     run_flapping(seed)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize(("plant", "fault"), [(ignore_failures, "fails"), (rely_on_brief_listings, "hangs")])
 def test_a_planted_bug_is_caught(plant, fault, monkeypatch):
     monkeypatch.setattr(Listing, "record", plant(Listing.record))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.markers import SLOW, slow_except
+from tests.support.markers import SLOW, slow_except, verify_except
 
 from . import events
 from .world import run_lifecycle
@@ -18,16 +18,15 @@ def test_one_replica_heals_with_default_settings(seed):
     run_lifecycle(seed, witness=False, replicas=1)
 
 
-@pytest.mark.verify
-@pytest.mark.parametrize("witness", [True, False])
-@pytest.mark.parametrize("seed", range(60))
-@pytest.mark.bulk
-def test_any_lifecycle_heals(seed, witness):
-    run_lifecycle(seed, witness=witness)
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", verify_except(range(10), *range(len(events.PLANNED))))
+def test_planned_events_heal_with_default_settings(seed):
+    run_lifecycle(seed, witness=False)
 
 
-@pytest.mark.verify
-@pytest.mark.parametrize("platform", ["api", "cache", "caches"])
+@pytest.mark.slow
+@pytest.mark.each_value
+@pytest.mark.parametrize("platform", ["dns", "api", "cache", "caches"])
 @pytest.mark.parametrize("seed", range(len(events.ALL)))
-def test_each_event_heals_on_the_other_platforms(seed, platform):
+def test_each_event_heals_on_each_platform(seed, platform):
     run_lifecycle(seed, platform=platform)

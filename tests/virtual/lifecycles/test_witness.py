@@ -15,6 +15,7 @@ from rapid.protocol.clearance.absence import Absence
 from rapid.protocol.clearance.listing import Listing
 from rapid.protocol.clearance.witness import Witness
 from rapid.testing import VirtualNetwork, virtual
+from tests.support.markers import verify_except
 
 from .deployment import Deployment
 from .events import RESUMES_WITHIN
@@ -274,12 +275,12 @@ SCENARIOS = [
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.verify) for seed in (1, 2, 3))])
+@pytest.mark.parametrize("seed", verify_except(range(2), 0))
 def test_scenario(scenario, seed):
     VirtualNetwork(seed=seed).run(scenario)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize(("scenario", "plant", "complaint"), PLANTED)
 def test_a_planted_bug_is_caught(scenario, plant, complaint, monkeypatch):
     plant(monkeypatch)

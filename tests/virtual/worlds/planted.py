@@ -122,8 +122,6 @@ class Planted(NamedTuple):
     episodes: list[str]
     suits: Callable = lambda plan: True
     """Chooses the plans in which the bug can show, which costs nothing."""
-    is_rare: bool = False
-    """Whether it takes many worlds to show, which is left to ``make verify``."""
 
 
 def has_long_drain(plan):
@@ -150,13 +148,7 @@ PLANTED = [
     Planted(transfers_dawdle, "calls wait briefly", ["replace"], lambda plan: not plan.works[0].drain),
     Planted(last_calls_are_cancelled, "calls are served", ["flicker"] * 3, has_slow_calls),
     Planted(an_unknown_outcome_counts_as_a_refusal, "not executed", ["replace"] * 3, has_slow_calls),
-    Planted(
-        an_unknown_outcome_counts_as_a_refusal,
-        "call runs once",
-        ["cut_off", "crash"],
-        has_slow_calls,
-        is_rare=True,
-    ),
+    Planted(an_unknown_outcome_counts_as_a_refusal, "call runs once", ["cut_off", "crash"], has_slow_calls),
     Planted(failover_takes_two_leases, "failover", ["crash", "crash"]),
     Planted(
         ticks_of_another_cluster_are_caught_up,

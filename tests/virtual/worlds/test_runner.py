@@ -2,13 +2,12 @@
 
 import pytest
 
+from tests.support.markers import slow_except
 from tests.virtual.worlds.__main__ import main
 from tests.virtual.worlds.kinds import KINDS
 
 
-@pytest.mark.parametrize(
-    "kind", [pytest.param(one, marks=[pytest.mark.verify] * (one != "leases")) for one in KINDS]
-)
+@pytest.mark.parametrize("kind", slow_except(KINDS, "leases"))
 def test_a_world_of_each_kind_runs(kind, capsys):
     assert main([kind, "--seeds", "1", "--timeline"]) == 0
     assert "0 of 1 worlds failed" in capsys.readouterr().out

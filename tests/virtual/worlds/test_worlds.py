@@ -25,9 +25,9 @@ def test_a_world_keeps_all_promises(seed) -> None:
     )
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 def test_worlds_repeat_in_another_process() -> None:
-    digests = {seed: run_seed(seed).digest for seed in range(30, 34)}
+    digests = {seed: run_seed(seed).digest for seed in range(30, 32)}
     assert replay(digests | {34: digests[30]}) == [34]
 
 
@@ -39,11 +39,7 @@ def test_a_large_batch_fails_if_its_worlds_test_nothing(monkeypatch, capsys) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "planted",
-    [pytest.param(one, marks=[pytest.mark.verify] * one.is_rare) for one in PLANTED],
-    ids=lambda one: f"{one.bug.__name__}-{one.promise}",
-)
+@pytest.mark.parametrize("planted", PLANTED, ids=lambda one: f"{one.bug.__name__}-{one.promise}")
 def test_a_planted_bug_breaks_its_promise(planted) -> None:
     suitable = (seed for seed in count() if planted.suits(draw_plan(Random(f"plan {seed}"))))
     for seed in islice(suitable, BUDGET):

@@ -114,7 +114,7 @@ async def test_a_file_is_rotated_without_a_restart(programs, tmp_path):
     assert [view["size"] for view in views(members[0])] == [1, 2]
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 async def test_a_variable_is_rotated_by_rolling_restarts(programs):
     endpoints = free_endpoints(3)
     members = [agent(programs, at, endpoints, "--bootstrap-expect=3", RAPID_SECRET=OLD) for at in endpoints]

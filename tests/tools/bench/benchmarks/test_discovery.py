@@ -78,7 +78,7 @@ def test_a_missing_nginx_ends_the_benchmark_with_a_message(
     assert "there is no command nginx" in capsys.readouterr().err
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @needs_nginx
 @pytest.mark.timeout(180)
 def test_a_small_run_of_the_benchmark_writes_results_and_a_figure(tmp_path, monkeypatch) -> None:

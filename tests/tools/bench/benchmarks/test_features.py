@@ -11,7 +11,6 @@ from benchmarks.features.cases import CASES, is_installed
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 
-@pytest.mark.verify  # most wait for a first lease
 @pytest.mark.parametrize(
     ("name", "interface"),
     [(name, one) for name, case in CASES.items() for one in case[3] if is_installed(one)],

@@ -58,7 +58,7 @@ def gaps_are_not_told(plant):
     plant.setattr(Inbox, "_add_gap", lambda *_: None)
 
 
-@pytest.mark.verify
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "promise"),
     [

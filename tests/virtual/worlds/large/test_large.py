@@ -5,17 +5,14 @@ import pytest
 from rapid.protocol.epoch import convergecast
 from rapid.protocol.lease import own_lease
 from rapid.protocol.messages import Decided, GossipBatch
-from tests.support.markers import SLOW
+from tests.support.markers import slow_except, verify_except
 from tests.virtual.worlds.kinds import Result
 from tests.virtual.worlds.large import events
 from tests.virtual.worlds.large.fleet import REGIONS, Fleet
 from tests.virtual.worlds.large.run import Episode, check_episode, run_seed
 
 
-@pytest.mark.parametrize(
-    "seed",
-    [pytest.param(1, marks=SLOW), 3, pytest.param(7, marks=SLOW), pytest.param(10, marks=pytest.mark.verify)],
-)
+@pytest.mark.parametrize("seed", slow_except([1, 3, 7], 3))
 def test_a_world_keeps_all_promises(seed):
     assert not run_seed(seed).problems, (
         f"to see it: python -m tests.virtual.worlds large --timeline --seeds {seed}"
@@ -55,8 +52,8 @@ def measure_spare_in_the_loss_of_a_zone(size, seed):
     return min(fleet.measure_spare().values())
 
 
-@pytest.mark.verify
-@pytest.mark.parametrize("size", [200, 300])
+@pytest.mark.slow
+@pytest.mark.parametrize("size", verify_except([60, 200, 300], 60))
 def test_the_default_lease_outlasts_the_loss_of_a_zone_without_the_keeper(size):
     assert measure_spare_in_the_loss_of_a_zone(size, 4) > 0.5
 
