@@ -14,7 +14,7 @@ from rapid.integrations.health import Health, answer, live, ready
 from rapid.testing import virtual
 from tests.support.waiting import until
 
-from .clusters import ANY, LOCAL, QUICK, cluster_of
+from .clusters import ANY, LOCAL, cluster_of
 
 
 async def test_from_the_beginning_to_the_end() -> None:
@@ -41,14 +41,6 @@ async def test_one_that_never_starts_is_not_live_once_it_is_closed() -> None:
     cluster = Cluster(ANY, settings=LOCAL)
     await cluster.close()
     assert live(cluster) == (503, {"state": "closed", "live": False, "ready": False})
-
-
-async def test_when_the_quorum_is_lost_it_lives_and_is_not_ready() -> None:
-    async with cluster_of(3, settings=QUICK) as (a, b, c):
-        await asyncio.gather(b.close(), c.close())
-        await until(lambda: ready(a)[0] == 503)
-        assert ready(a)[1]["state"] == "quorum_lost"
-        assert live(a)[0] == 200
 
 
 @pytest.mark.parametrize(

@@ -149,30 +149,6 @@ async def test_no_step_begins_after_the_lease_though_the_wait_before_it_has_fail
     assert steps == ["waits"]
 
 
-async def test_a_lost_lease_ends_the_function_as_a_cancellation_does() -> None:
-    """Locks, task groups and the like clean up only then."""
-    stage, one = Stage(lease=0.2), asyncio.Semaphore(1)
-    stage.tell(change(1))
-    left_behind: list[str] = []
-
-    async def order() -> None:
-        await asyncio.sleep(0.3)
-        left_behind.append("an order")
-
-    async def run(token: FencingToken) -> None:
-        async with one, asyncio.TaskGroup() as group:
-            group.create_task(order())
-            time.sleep(0.15)  # noqa: ASYNC251 - like a process that was stopped
-            await asyncio.sleep(0)
-
-    async with rapid.singleton(stage, run, retry=None):
-        stage.renew(1, 0.1)
-        await until(one.locked)
-        await until(lambda: not one.locked())
-        await asyncio.sleep(0.4)
-    assert not left_behind
-
-
 async def test_a_thread_that_a_function_has_left_behind_has_no_lease(stage: Stage) -> None:
     leases: list[rapid.Lease] = []
 

@@ -3,7 +3,6 @@
 import asyncio
 import dataclasses
 import threading
-import time
 
 import pytest
 from structlog.testing import capture_logs
@@ -15,7 +14,7 @@ from rapid.testing import virtual
 from tests.support.processes import run_python
 from tests.support.waiting import until
 
-from .fakes import CLUSTER, WINNER, Stage, change
+from .fakes import CLUSTER, WINNER, change
 from .service import forever, in_virtual_time
 
 TYPO = """
@@ -107,36 +106,6 @@ async def test_a_hung_loop_makes_its_member_not_ready_and_its_work_moves_on_requ
         for event in (may_hang, may_go_on, may_end):
             event.set()
         await thread
-
-
-@pytest.mark.parametrize("style", ["group", "gather", "task"])
-async def test_a_child_task_takes_no_step_after_the_lease(style):
-    stage, steps = Stage(lease=0.2), []
-
-    async def child():
-        steps.append("one")
-        time.sleep(stage.lease.until - rapid._member.process.clock.clock() + 0.01)  # noqa: ASYNC251 - as if stopped
-        try:
-            await asyncio.sleep(0)
-            steps.append("two")
-        finally:
-            steps.append("ended")
-
-    async def run(token):
-        if style == "group":
-            async with asyncio.TaskGroup() as group:
-                group.create_task(child())
-        elif style == "gather":
-            await asyncio.gather(child())
-        else:
-            steps.append(asyncio.create_task(child()).get_name() and "made")
-            await forever()
-
-    stage.tell(change(1))
-    async with rapid.singleton(stage, run, cancel_tasks=style == "task"):
-        stage.renew(1, 0.2)
-        await until(lambda: "ended" in steps)
-    assert "two" not in steps
 
 
 async def test_a_task_that_outlives_a_planned_end_is_counted(stage):

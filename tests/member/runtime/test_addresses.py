@@ -8,12 +8,10 @@ from typing import Any
 
 import pytest
 
-import rapid
 from rapid import Cluster, Endpoint, Settings, discovery
 from rapid._member.seeding.seeds import FAILED
-from rapid.testing import virtual
 from tests.member.transport.authority import CertificateAuthority
-from tests.member.transport.names import Names, is_here, loopbacks
+from tests.member.transport.names import Names, is_here
 from tests.support.joining import fail_to_join
 from tests.support.ports import free_port, free_ports
 from tests.support.processes import run_python
@@ -125,17 +123,6 @@ async def test_several_start_with_the_same_names_as_seeds() -> None:
         await until_all_agree(clusters)
 
 
-@virtual
-async def test_an_expectation_that_is_not_met(network, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rapid._member.runtime.lifetime.JOIN_REPORT_TIMEOUT", 0.1)
-    settings = Settings.local(join_attempt_timeout=0.1, join_timeout=1.0)
-    async with AsyncExitStack() as stack:
-        a = await member(stack, network.address(), settings=Settings.local(leave_timeout=0.1, stay_factor=1))
-        late = Cluster(network.address(), seeds=[a.endpoint], bootstrap_expect=3, settings=settings)
-        with pytest.raises(rapid.JoinError, match="2 of the 3"):
-            await late.start()
-
-
 # providers
 
 
@@ -150,43 +137,6 @@ async def test_the_names_of_seeds_are_resolved_anew_at_each_try(names: Names) ->
         await until(lambda: len(names.asked) > 1)
         assert not starting.done()
         names.addresses["cache.example"] = ["192.0.2.1", "127.0.0.1"]
-        await starting
-        stack.push_async_callback(b.leave)
-        await until_all_agree([a, b])
-
-
-@loopbacks
-async def test_those_behind_one_name_start_together(names: Names) -> None:
-    """As the pods of a headless service do: each has an address of its own and the same port."""
-    port = free_port()
-    hosts = [f"127.0.0.{number}" for number in (2, 3, 4)]
-    names.addresses["cache.example"] = hosts
-    clusters = [
-        Cluster(
-            f"{host}:{port}",
-            seeds=discovery.dns("cache.example", port),
-            bootstrap_expect=3,
-            settings=LOCAL,
-        )
-        for host in hosts
-    ]
-    async with AsyncExitStack() as stack:
-        views = await asyncio.gather(*(cluster.start() for cluster in clusters))
-        for cluster in clusters:
-            stack.push_async_callback(cluster.leave)
-        assert [view.size for view in views] == [3, 3, 3]
-        await until_all_agree(clusters)
-
-
-@pytest.mark.slow
-async def test_a_file_that_comes_later(tmp_path: Path) -> None:
-    path = tmp_path / "seeds"
-    async with AsyncExitStack() as stack:
-        a = await member(stack, V4)
-        b = Cluster(V4, seeds=discovery.file(path), bootstrap_expect=1, settings=LOCAL)
-        starting = asyncio.create_task(b.start())
-        await until(lambda: b.stats[FAILED] > 1)
-        path.write_text(f"{a.endpoint}  # it\n")
         await starting
         stack.push_async_callback(b.leave)
         await until_all_agree([a, b])

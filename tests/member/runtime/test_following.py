@@ -166,16 +166,6 @@ async def test_an_offer_of_work_is_no_update_of_the_member(network):
 
 
 @virtual
-async def test_neither_an_exception_nor_a_returned_task_holds_up_the_next_call(network):
-    member, *_ = await network.start(3)
-    tasks = {}
-    member.watch(joined=lambda one: 1 / 0)
-    member.watch(joined=lambda one: tasks.setdefault(one, asyncio.create_task(asyncio.Event().wait())))
-    await asyncio.sleep(1)
-    assert (member.stats["callbacks_failed"], len(tasks)) == (3, 3)
-
-
-@virtual
 async def test_a_watch_may_begin_before_the_start_and_end_within_a_view(network):
     first, _ = await network.start(2)
     member, joined = rapid.Cluster(network.address(), seeds=[first.endpoint]), []

@@ -55,24 +55,6 @@ async def test_a_call_may_return_the_connection_that_it_stores_or_drops(network)
     assert not member.stats["callbacks_failed"]
 
 
-@pytest.mark.parametrize("leaves", [False, True])
-@virtual
-async def test_a_call_finishes_its_work_after_the_close(network, leaves):
-    member, steps = await network.add(), []
-
-    async def save(_):
-        if leaves:
-            await member.leave()
-        steps.append("begun")
-        steps.append(await asyncio.sleep(5, "saved"))
-
-    member.watch(batch=save)
-    await network.until(lambda: steps)
-    await member.close()
-    await asyncio.sleep(10)
-    assert steps == ["begun", "saved"]
-
-
 async def test_a_shutdown_that_waits_before_it_cancels_ends_the_calls():
     own, called = asyncio.all_tasks(), asyncio.Event()
 

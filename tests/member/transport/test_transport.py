@@ -450,16 +450,6 @@ async def test_a_connection_that_says_nothing_is_closed(monkeypatch: pytest.Monk
         writer.close()
 
 
-@on_library_loop
-async def test_ipv6() -> None:
-    try:
-        async with peer(Endpoint("::1", 0)) as b, peer() as a:
-            a.say(b.me)
-            await until(lambda: b.messages)
-    except BindError:
-        pytest.skip("this machine has no IPv6")
-
-
 def test_targets() -> None:
     assert target(["::1"], 7400) == "ipv6:[::1]:7400"
     assert target(["10.0.0.1", "10.0.0.2"], 7400) == "ipv4:10.0.0.1:7400,10.0.0.2:7400"

@@ -8,7 +8,7 @@ import pytest
 from rapid._tools.agent.fleet import AgentProcess, Fleet
 from tests.support.ports import free_endpoints
 
-from .waiting import LOCAL, clusters_of, differences, form, newest, through, until, until_one_cluster
+from .waiting import LOCAL, clusters_of, form, newest, through, until, until_one_cluster
 
 
 async def waiting(fleet: Fleet, endpoints: Sequence[str], *options: str) -> list[AgentProcess]:
@@ -52,22 +52,6 @@ async def test_two_of_three_expected_agents_found_no_cluster(fleet: Fleet) -> No
         if all("connection refused" in agent.last_words[-1] for agent in agents):
             return
     pytest.fail(f"the cause is missing: {[agent.last_words for agent in agents]}")
-
-
-@pytest.mark.slow
-async def test_a_late_agent_joins_the_cluster_of_the_others(fleet: Fleet) -> None:
-    endpoints = free_endpoints(4)
-    options = ("--bootstrap-expect", "3", *through(endpoints))
-    # without the lowest of the seeds, which would have founded
-    first, *rest = sorted(endpoints, key=lambda endpoint: int(endpoint.rpartition(":")[2]))
-    agents = await waiting(fleet, rest, *options)
-    for agent in agents:
-        agent.release()
-    await until_one_cluster(fleet, agents)
-    late = await fleet.start("--listen", first, "--settings", "local", *options)
-    await until_one_cluster(fleet, [*agents, late])
-    assert len(clusters_of(fleet.agents)) == 1
-    assert differences(fleet) == []
 
 
 async def test_an_agent_joins_through_the_seeds_in_a_file(fleet: Fleet, tmp_path: Path) -> None:

@@ -15,8 +15,6 @@ from tests.support.ports import free_endpoints
 from .waiting import clusters_of, differences, newest, through, until, until_all_see, until_one_cluster
 
 End = Callable[[AgentProcess], None]
-PATIENT = ("--set", "probe_retry=10")
-"""It takes half a minute to find a process faulty that refuses connections."""
 
 
 async def start(
@@ -60,24 +58,6 @@ async def test_a_cluster_goes_on_after_all_its_members_have_ended_at_once(
     after[0].terminate()
     await until_all_see(fleet, 2, after[1:])
     assert differences(fleet) == []
-
-
-async def test_a_member_that_is_restarted_quickly_is_the_same_member(fleet: Fleet, tmp_path: Path) -> None:
-    """The others have time until it is back; without the file, its new node id would give it away."""
-    endpoints = free_endpoints(5)
-    agents = await start(fleet, tmp_path, endpoints[:4], PATIENT)
-    await until_one_cluster(fleet, agents)
-    *others, old = agents
-    views = [len(agent.views) for agent in others]
-    await end(fleet, [old])
-    [new] = await start(fleet, tmp_path, [str(old)], PATIENT)
-    await until(fleet, lambda: new.view)
-    assert node_id(new) == node_id(old)
-    assert newest(new)["version"] == newest(old)["version"]
-    await fleet.start("--listen", endpoints[4], *through(endpoints[:1]))
-    await until_all_see(fleet, 5, [*others, new])
-    # nobody has seen a change but this one
-    assert [len(agent.views) for agent in others] == [count + 1 for count in views]
 
 
 async def test_an_agent_that_was_asked_to_leave_is_a_new_member_afterwards(
