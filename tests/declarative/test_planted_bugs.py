@@ -1,5 +1,6 @@
 """Bugs that comparing thousands of random policies with trying everything has to find."""
 
+import os
 import shutil
 import sys
 from pathlib import Path
@@ -78,11 +79,10 @@ BUGS = {
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", BUGS)
 def test_a_planted_bug_is_found(name: str, tmp_path: Path) -> None:
-    for package in ("rapid", "tests"):
-        shutil.copytree(ROOT / package, tmp_path / package, ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(ROOT / "rapid", tmp_path / "rapid")
     bug = BUGS[name]
     module = tmp_path / "rapid" / "declarative" / f"{bug.module}.py"
     text = module.read_text(encoding="utf-8")
@@ -90,6 +90,8 @@ def test_a_planted_bug_is_found(name: str, tmp_path: Path) -> None:
     module.write_text(text.replace(bug.text, bug.planted), encoding="utf-8")
     search = FINDS.get(bug.module, PROGRAM)
     command = [sys.executable, "-c", SEARCH.format(*search)]
-    done = run_command(*command, cwd=tmp_path, env={"PYTHONPATH": str(tmp_path)}, check=False)
+    done = run_command(
+        *command, cwd=tmp_path, env={"PYTHONPATH": os.pathsep.join(map(str, (tmp_path, ROOT)))}, check=False
+    )
     assert done.returncode == 1, "it was not found"
     assert f"{search[0]}.py" in done.stderr

@@ -126,6 +126,12 @@ def hold_gil(then):
     print("went on", flush=True)
 
 
+if "GIL" in HOW or "chained" in HOW:
+    # These print directly after the signal, and a busy machine must not pass for a stuck library.
+    from rapid._member.process import sigterm
+
+    sigterm.PING_TIMEOUT = 20
+
 match HOW:
     case "chained later":
         with member():
