@@ -9,6 +9,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.repo.docs.blocks import ROOT
+from tests.support.markers import verify_except
 from tests.support.processes import run_command
 
 SEARCH = """
@@ -80,7 +81,7 @@ BUGS = {
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", BUGS)
+@pytest.mark.parametrize("name", verify_except(BUGS, "GROUP BY is dropped", "at most is at least"))
 def test_a_planted_bug_is_found(name: str, tmp_path: Path) -> None:
     shutil.copytree(ROOT / "rapid", tmp_path / "rapid")
     bug = BUGS[name]

@@ -17,7 +17,7 @@ def slow_except(values, *names):
 
 
 def verify_except(values, *names):
-    """Return seeds or sizes, with all but the named ones left to ``make verify``."""
+    """Return seeds, sizes or long searches, with all but the named ones left to ``make verify``."""
     return _mark(values, names, pytest.mark.verify, named=False)
 
 

@@ -7,7 +7,7 @@ from rapid._features.work.guard import Guard
 from rapid._features.work.leftovers import Leftovers
 from rapid._features.work.task_reporter import TaskReporter
 from rapid.protocol.lease import ownership
-from tests.support.markers import slow_except
+from tests.support.markers import slow_except, verify_except
 from tests.virtual.worlds import planted
 from tests.virtual.worlds.crossed.run import run_seed
 
@@ -58,23 +58,25 @@ def gaps_are_not_told(plant):
     plant.setattr(Inbox, "_add_gap", lambda *_: None)
 
 
+PLANTED = [
+    (old_leases_are_not_waited_for, "one owner"),
+    (gaps_are_not_told, "messages"),
+    (any_cancellation_is_the_works, "bystanders"),
+    (only_functions_are_waited_for, "one owner"),
+    (late_tasks_are_let_go, "one owner"),
+    (strays_are_not_counted, "strays are counted"),
+    (survivors_are_waited_for, "locks are released"),
+    (clean_ups_are_waited_for_without_end, "locks are released"),
+    (a_lost_lock_has_the_next_request, "bystanders"),
+    (planted.an_earlier_state_is_sent, "stale state"),
+    (planted.an_unknown_outcome_counts_as_a_refusal, "not executed"),
+]
+FOUND_SOON = old_leases_are_not_waited_for, only_functions_are_waited_for
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("bug", "promise"),
-    [
-        (old_leases_are_not_waited_for, "one owner"),
-        (gaps_are_not_told, "messages"),
-        (any_cancellation_is_the_works, "bystanders"),
-        (only_functions_are_waited_for, "one owner"),
-        (late_tasks_are_let_go, "one owner"),
-        (strays_are_not_counted, "strays are counted"),
-        (survivors_are_waited_for, "locks are released"),
-        (clean_ups_are_waited_for_without_end, "locks are released"),
-        (a_lost_lock_has_the_next_request, "bystanders"),
-        (planted.an_earlier_state_is_sent, "stale state"),
-        (planted.an_unknown_outcome_counts_as_a_refusal, "not executed"),
-    ],
-)
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(("bug", "promise"), verify_except(PLANTED, *FOUND_SOON))
 def test_a_planted_bug_breaks_its_promise(bug, promise) -> None:
     for seed in (78, *range(59)):  # few worlds lose the response of a call that has run, as 78 does
         with pytest.MonkeyPatch.context() as plant:
