@@ -129,7 +129,7 @@ class World:
         with self._cut_one_link(address):
             await asyncio.sleep(seconds)
             # the kit does not know that this fault costs a vote
-            if len(members := self.network.members) == 5 and all(one.view.size == 5 for one in members):
+            if [len(one.status.view or ()) for one in self.network.members] == [5] * 5:
                 (await self.network.stop(address)).end()
 
     def _cut_one_link(self, address):
