@@ -47,13 +47,12 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 ## the long cases of the tests, then random worlds; BUDGET=7200 seconds of them
 verify: $(VENV)/.installed-dev
 	began=$$(date +%s) && \
-	$(MAKE) --no-print-directory verify-cases CASES=verify && $(MAKE) --no-print-directory verify-properties && \
+	$(MAKE) --no-print-directory verify-cases && $(MAKE) --no-print-directory verify-properties && \
 	left=$$(( $(BUDGET) - $$(date +%s) + began )) && \
 	$(BIN)/rapid simulate --seeds $(SEEDS) --jobs 2 --time-limit $$(( left > 60 ? left : 60 ))
 
-CASES = verify and not bulk
 verify-cases: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest $(IN_PARALLEL) -m '($(CASES)) and not (failover or kubernetes or many_hosts or network or web)' \
+	$(BIN)/python -m pytest $(IN_PARALLEL) -m 'verify and not (failover or kubernetes or many_hosts or network or web)' \
 		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
 
 verify-properties: $(VENV)/.installed-dev

@@ -16,9 +16,9 @@ def _worlds(kind, minutes, options=""):
     return Check(f"make worlds KIND={kind} WORLDS=300" + f' OPTIONS="{options}"' * bool(options), minutes)
 
 
-def _cases(folders, minutes, options=""):
+def _cases(folders, minutes):
     paths = " ".join(f"tests/{folder}" for folder in folders.split())
-    return Check(f'make verify-cases{options} PYTEST_FLAGS="{paths}"', minutes)
+    return Check(f'make verify-cases PYTEST_FLAGS="{paths}"', minutes)
 
 
 def _paper(parts, minutes, options="", runs=3):
@@ -47,7 +47,6 @@ CHECKS = {
     "macos": Check("make macos", 2),
     "slow": _cases(_CORE_TESTS, 25),
     "slow-runtime": _cases(_RUNTIME_TESTS, 15),
-    "bulk": _cases(f"{_CORE_TESTS} repo", 55, ' CASES="verify and bulk"'),
     "properties": Check("make verify-properties", 8),
     "rolling": _compat("rolling", 7),
     "compat": _compat("beside", 2),

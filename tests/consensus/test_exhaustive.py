@@ -27,7 +27,6 @@ def name(value: object) -> str | None:
     return value.__name__ if isinstance(value, type) else None
 
 
-pytestmark = pytest.mark.bulk
 verify = pytest.mark.verify
 TWICE = (Rank(2, 0), Rank(3, 0))
 

@@ -25,7 +25,6 @@ MUTANTS = [
     for make in vars(mutants).values()
     if isinstance(make, type) and issubclass(make, Instance) and make not in (Instance, mutants.OtherPick)
 ]
-pytestmark = pytest.mark.bulk
 verify = pytest.mark.verify
 
 

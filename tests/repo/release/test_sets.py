@@ -107,7 +107,7 @@ def test_the_check_finds_a_case_in_no_set():
     ]
     lost = [
         ("tests/test_a.py::in_another_part", [], "slow"),
-        ("tests/test_a.py::with_another_marker", ["verify", "bulk"], "everyday"),
+        ("tests/test_a.py::with_another_marker", ["network"], "everyday"),
         ("tests/test_a.py::in_another_folder", ["web"], "everyday"),
         ("tests/real/deploy/test_a.py::without_the_keyword", ["kubernetes"], "slow"),
     ]
