@@ -6,6 +6,7 @@ that would look at what is removed.
 
 import importlib.abc
 import importlib.machinery
+import os
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from types import ModuleType
@@ -87,6 +88,7 @@ def pretend(name: str) -> None:
     block(*system.modules)
     for module, names in system.attributes.items():
         _remove(importlib.import_module(module), names.split())
+    os.process_cpu_count = os.cpu_count  # as wherever sched_getaffinity is missing
     if system.platform == "win32":
         import _socket
 
