@@ -7,7 +7,8 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from itertools import batched, product
+from concurrent.futures import ThreadPoolExecutor
+from itertools import batched
 from pathlib import Path
 
 from rapid import Settings
@@ -26,13 +27,17 @@ def run(*, large, old_python=None):
     """Raise SystemExit unless the cluster and its work survive each upgrade, and the roll-back."""
     old = unpack(COMMITS[LAST])
     kinds = (LargeRoundTrip,) if large else (ProtectedUpgrade, RoundTrip)
-    for kind, durable in product(kinds, (False, True)):
-        state = "with" if durable else "without"
-        folder = BUILD / f"rolling-{kind.__name__}-{state}-state"
-        shutil.rmtree(folder, ignore_errors=True)
-        with Workers(folder) as workers:
-            outcome = kind(workers, old, ROOT, durable, old_python).run()
-        print(f"upgraded from {LAST} {state} state files: {outcome}", flush=True)
+
+    def upgrade(kind):
+        for durable, state in (False, "without"), (True, "with"):
+            folder = BUILD / f"rolling-{kind.__name__}-{state}-state"
+            shutil.rmtree(folder, ignore_errors=True)
+            with Workers(folder) as workers:
+                outcome = kind(workers, old, ROOT, durable, old_python).run()
+            print(f"upgraded from {LAST} {state} state files: {outcome}", flush=True)
+
+    with ThreadPoolExecutor() as threads:  # a round trip mostly waits
+        list(threads.map(upgrade, kinds))
 
 
 class Upgrade:
