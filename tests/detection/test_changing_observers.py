@@ -37,3 +37,12 @@ def test_an_asked_observer_confirms_a_report_after_one_miss(excuse):
         bench.delays.on_timer(-0.2, 0.0)
     bench.run(2.0)
     assert (bench.one in bench.verdicts) is (excuse is None)
+
+
+def test_a_new_subject_is_not_blamed_while_its_observer_lacks_a_socket():
+    bench = Bench()
+    edge = bench.edge(bench.one)
+    allowed, edge.misses_allowed, edge.is_accused = edge.misses_allowed, 1, True
+    for endpoint in at(999), bench.one:
+        bench.monitor.on_exhausted(endpoint)
+    assert (edge.misses_allowed, edge.is_accused) == (allowed, False)

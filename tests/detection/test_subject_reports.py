@@ -131,3 +131,10 @@ def test_only_a_newer_withdrawal_on_a_reported_ring_takes_a_report_back(
     case = Case()
     alert = Alert(case.observers[ring], case.subject, status, 1 << ring, revision=revision)
     assert case.detector.takes_back(alert) is takes_back
+
+
+def test_each_ring_keeps_the_revision_of_its_own_report() -> None:
+    case = Case()
+    withdrawal = Alert(None, case.subject, Status.WITHDRAWN, 0b010, revision=1)
+    assert case.detector.add(withdrawal) is not None
+    assert case.detector.add(withdrawal._replace(rings=0b111)).rings == 0b101
