@@ -88,7 +88,7 @@ fuzz: $(VENV)/.installed-fuzz
 availability: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.virtual.availability $(OPTIONS)
 
-# the section "Availability" of benchmarks/README.md, for `make long-checks`
+## measure the section "Availability" of benchmarks/README.md anew
 availability-tables: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.virtual.availability.tables
 
@@ -210,7 +210,7 @@ torchrun: torchrun-handler
 
 ##@ Release
 
-## all long checks and measurements of a release, in about ten hours; OPTIONS="locks fuzz" or --help
+## the checks of a release, within two hours; a second call resumes; OPTIONS="locks fuzz" or --help
 long-checks: $(VENV)/.installed-dev
 	$(BIN)/python -m scripts.release.long_checks $(OPTIONS)
 

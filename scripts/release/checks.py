@@ -1,4 +1,4 @@
-"""The long checks and the measurements. docs/internals/verification.md says what each check covers."""
+"""The checks of a release. docs/internals/verification.md says what each covers."""
 
 from typing import NamedTuple
 
@@ -19,10 +19,6 @@ def _worlds(kind, minutes, options=""):
 def _cases(folders, minutes):
     paths = " ".join(f"tests/{folder}" for folder in folders.split())
     return Check(f'make verify-cases PYTEST_FLAGS="{paths}"', minutes)
-
-
-def _paper(parts, minutes, options="", runs=3):
-    return Check(f'make paper PARTS={parts} OPTIONS="--runs {runs}{options}"', minutes)
 
 
 def _compat(parts, minutes):
@@ -60,18 +56,3 @@ CHECKS = {
     "neighbours": Check("make neighbours VERIFY=1", 9),
     "torchrun": Check("make torchrun-handler", 2),
 }
-FIGURES = {
-    "availability": Check("make availability-tables", 2),
-    "simulated": _paper("studies", 5),
-    "peers": _paper("plain,peers,cold", 26),
-    "separate": _paper("separate", 35, runs=5),
-    "setups": _paper("setups", 44),
-    "life": _paper("life", 18),
-    "faults": _paper("faults", 22),
-    "stability": _paper("stability", 31),
-    "large": _paper("slowed", 25, " --peers none"),
-    "busy": _paper("busy,throughput", 48),
-    "work": _paper("exclusive,calls,locks", 11),
-    "uses": _paper("publish,discovery,datastore", 15),
-}
-"""The measurements of docs/internals/performance.md and benchmarks/README.md. Each gives whole tables."""

@@ -1,4 +1,4 @@
-"""``make long-checks`` runs each named check, fails if one fails, and forgets no attempt."""
+"""``make long-checks`` runs each check, fails if one fails, resumes, and forgets no attempt."""
 
 import os
 import re
@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from scripts.release import long_checks
-from scripts.release.checks import CHECKS, FIGURES, Check
+from scripts.release.checks import CHECKS, Check
 from tests.repo.docs.test_commands import check
 from tests.support.processes import ROOT, run_command
 
@@ -93,15 +93,22 @@ def test_the_table_shows_an_interrupted_attempt_and_a_check_that_never_ran(call,
     assert re.search("^good +not run", printed, re.MULTILINE)
 
 
-def test_a_measurement_replaces_its_section_of_the_manual(call, tmp_path):
-    with pytest.raises(SystemExit, match="no measurement"):
-        call("--write-docs")
-    page, tables = tmp_path / "benchmarks/README.md", tmp_path / "build/availability/tables.md"
-    for file, text in ((page, "# A\n\n## B\n\nold\n\n## C\n"), (tables, "## B\n\nnew\n")):
-        file.parent.mkdir(parents=True)
-        file.write_text(text)
-    call("--write-docs")
-    assert page.read_text() == "# A\n\n## B\n\nnew\n\n## C\n"
+@pytest.mark.parametrize("changed", ["rapid/page/page.js", "requirements.lock"])
+def test_a_second_call_omits_what_has_passed_until_the_library_changes(call, tmp_path, changed):
+    def count_runs():
+        with pytest.raises(FileNotFoundError):  # the last check interrupts each call
+            call()
+        return [len(long_checks.list_attempts(name)) for name in ("bad", "good")]
+
+    (tmp_path / "rapid/page").mkdir(parents=True)
+    (tmp_path / changed).write_text("1")
+    assert (count_runs(), count_runs()) == ([1, 1], [2, 1])
+    (tmp_path / changed).write_text("2")
+    assert count_runs() == [3, 2]
+
+
+def test_the_checks_fit_in_two_hours():
+    assert sum(one.minutes for one in CHECKS.values()) <= 120
 
 
 def test_the_manual_describes_each_check():
@@ -109,6 +116,6 @@ def test_the_manual_describes_each_check():
     assert [name for name in CHECKS if f"`{name}`" not in page] == []
 
 
-@pytest.mark.parametrize("name", CHECKS | FIGURES)
+@pytest.mark.parametrize("name", CHECKS)
 def test_each_command_exists(name):
-    check((CHECKS | FIGURES)[name].command)
+    check(CHECKS[name].command)

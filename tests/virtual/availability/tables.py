@@ -1,7 +1,9 @@
-"""Writes the section "Availability" of benchmarks/README.md to build/availability/tables.md."""
+"""Measures and rewrites the section "Availability" of benchmarks/README.md."""
+
+import re
 
 from benchmarks.paper.tables import Figure
-from tests.virtual.availability.__main__ import BUILD, ROOT, run
+from tests.virtual.availability.__main__ import ROOT, run
 
 RUNS, RUNS_WITH_LOSS = 5, 20
 REMOVALS = {
@@ -70,8 +72,9 @@ def main():
     results = {}
     for name, runs in (dict.fromkeys([*REMOVALS, IDLE], RUNS) | LEASES).items():
         results |= run(ROOT, {name: 0}, runs)
-    BUILD.mkdir(parents=True, exist_ok=True)
-    (BUILD / "tables.md").write_text(section := format_section(results))
+    page, section = ROOT / "benchmarks/README.md", format_section(results)
+    before, after = re.split(r"(?ms)^## Availability\n.*?(?=^## |\Z)", page.read_text())
+    page.write_text(f"{before}{section}\n{after}")
     print(section)
 
 
