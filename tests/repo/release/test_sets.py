@@ -1,4 +1,4 @@
-"""Every test case runs in ``.ci/run``, in ``.ci/nightly`` or in the long checks.
+"""Every test runs in ``.ci/run`` or ``.ci/nightly``, and its further cases at least in the long checks.
 
 The selections come from the commands that the three sets really run.
 """
@@ -64,6 +64,13 @@ def find_homeless(cases, commands):
     return [case[0] for case in cases if not any(run.selects(*case) for run in runs)]
 
 
+def find_unwatched(cases, commands):
+    """Return the test functions of which these commands run no case."""
+    homeless = set(find_homeless(cases, commands))
+    run = {case.partition("[")[0] for case, *_ in cases if case not in homeless}
+    return {case.partition("[")[0] for case in homeless} - run
+
+
 def list_commands(script):
     return run_command(ROOT / ".ci" / script, "--list", env=VARIABLES).stdout.splitlines()
 
@@ -86,6 +93,7 @@ def test_every_case_belongs_to_a_set(commands, tmp_path):
     assert find_homeless(cases, commands) == []
 
     # these checks share this test, because a collection takes long
+    assert find_unwatched(cases, [*list_commands("run"), *list_commands("nightly")]) == set()
     runs = list_runs(list_commands("run"))
     times = {case[0]: sum(run.selects(*case) for run in runs) for case in cases}
     assert [case for case in times if times[case] > 1] == [], ".ci/run runs these twice"
@@ -112,3 +120,5 @@ def test_the_check_finds_a_case_in_no_set():
         ("tests/real/deploy/test_a.py::without_the_keyword", ["kubernetes"], "slow"),
     ]
     assert find_homeless(found + lost, commands) == [case for case, *_ in lost]
+    sizes = [("a[small]", [], "everyday"), ("a[large]", ["verify"], "everyday"), ("b[1]", [], "slow")]
+    assert find_unwatched(sizes, ["make test"]) == {"b"}
