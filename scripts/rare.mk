@@ -40,7 +40,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers postgres-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-status
 .PHONY: bench-smoke features paper service-discovery datastore exclusive bench-locks torchrun
-.PHONY: long-checks package check-wheel check-package compat neighbours hosts
+.PHONY: long-checks long-checks-install package check-wheel check-package compat neighbours hosts
 
 ##@ Long checks
 
@@ -211,8 +211,11 @@ torchrun: torchrun-handler
 ##@ Release
 
 ## the checks of a release, within two hours; a second call resumes; OPTIONS="locks fuzz" or --help
-long-checks: $(VENV)/.installed-dev
+long-checks: long-checks-install
 	$(BIN)/python -m scripts.release.long_checks $(OPTIONS)
+
+# beforehand, because two checks run at a time
+long-checks-install: $(VENV)/.installed-dev $(VENV)/.installed-fuzz $(VENV)/.installed-mutants servers test-programs
 
 ## wheel and sdist into dist/
 package: $(VENV)/.uv

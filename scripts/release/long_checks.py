@@ -11,6 +11,7 @@ import shlex
 import subprocess
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from scripts.release.checks import CHECKS, Check
@@ -52,11 +53,23 @@ def run(name: str, check: Check) -> bool:
         options = {"cwd": ROOT, "env": variables, "stdout": file, "stderr": file}
         print(time.strftime("%F %T"), check.command, file=file, flush=True)
         subprocess.call(["git", "describe", "--always", "--dirty"], **options)
-        has_passed = subprocess.call(shlex.split(check.command), **options) == 0
+        command = ["nice", "-n", "19"] * check.is_virtual + shlex.split(check.command)
+        has_passed = subprocess.call(command, **options) == 0
     outcome = "passed" if has_passed else "FAILED"
     log.rename(log.with_name(log.name.replace("unfinished", outcome)))
     print(f"{name}: {outcome} after {time.monotonic() - began:.0f} s", flush=True)
     return has_passed
+
+
+def run_all(names: Sequence[str]) -> list[str]:
+    """Run the virtual checks beside the others, which mostly wait. Return the names of those that failed."""
+    lane = ThreadPoolExecutor(1)
+    try:
+        virtual = {name: lane.submit(run, name, CHECKS[name]) for name in names if CHECKS[name].is_virtual}
+        failed = [name for name in names if name not in virtual and not run(name, CHECKS[name])]
+        return failed + [name for name, passed in virtual.items() if not passed.result()]
+    finally:
+        lane.shutdown(cancel_futures=True)
 
 
 def print_table(names: Sequence[str]) -> None:
@@ -73,7 +86,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         prog="python -m scripts.release.long_checks",
         description=__doc__,
-        epilog=f"checks, about {sum(one.minutes for one in CHECKS.values())} min in all:{listing}",
+        epilog=f"checks:{listing}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("names", nargs="*", metavar="CHECK", help="run these, even if they have passed")
@@ -83,7 +96,7 @@ def main() -> None:
         parser.error(f"unknown checks: {', '.join(sorted(unknown))}; expected some of {', '.join(CHECKS)}")
     names = options.names or [name for name in CHECKS if not is_done(name)]
     try:
-        failed = [] if options.list else [name for name in names if not run(name, CHECKS[name])]
+        failed = [] if options.list else run_all(names)
     finally:
         print_table(options.names or list(CHECKS))
     if failed:

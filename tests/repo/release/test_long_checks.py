@@ -24,10 +24,10 @@ def test_two_quorums_share_a_voter():
 
 @pytest.fixture
 def checkout(tmp_path):
-    """The Makefile, the scripts and the library, with one test for the check ``slow``."""
+    """The Makefile, the scripts and the library, with one test for the check ``cases``."""
     for folder in ("rapid", "scripts"):
         shutil.copytree(ROOT / folder, tmp_path / folder)
-    for folder in (".venv/bin", "docs", *re.findall(r"tests/\w+", CHECKS["slow"].command)):
+    for folder in (".venv/bin", "docs", "tests/consensus"):
         (tmp_path / folder).mkdir(parents=True)
     for file in ("Makefile", "docs/upgrading.md"):
         shutil.copy(ROOT / file, tmp_path / file)
@@ -47,7 +47,7 @@ def read_outcomes(printed, name):
 @pytest.mark.slow
 def test_a_planted_bug_fails_the_command_and_stays_in_the_table_after_its_fix(checkout):
     def attempt():
-        command = ("make", "long-checks", "OPTIONS=slow", "WORKERS=0")
+        command = ("make", "long-checks", "--old-file=long-checks-install", "OPTIONS=cases", "WORKERS=0")
         return run_command(*command, cwd=checkout, env={"PATH": os.environ["PATH"]}, check=False, timeout=140)
 
     source = (module := checkout / "rapid/consensus/quorum.py").read_text()
@@ -55,9 +55,9 @@ def test_a_planted_bug_fails_the_command_and_stays_in_the_table_after_its_fix(ch
     broken = attempt()
     module.write_text(source)
     fixed = attempt()
-    assert (broken.returncode, read_outcomes(broken.stdout, "slow")) == (2, ["FAILED"])
-    assert (fixed.returncode, read_outcomes(fixed.stdout, "slow")) == (0, ["FAILED", "passed"])
-    first, second = (log.read_text() for log in sorted(checkout.glob("build/long-checks/slow/*")))
+    assert (broken.returncode, read_outcomes(broken.stdout, "cases")) == (2, ["FAILED"])
+    assert (fixed.returncode, read_outcomes(fixed.stdout, "cases")) == (0, ["FAILED", "passed"])
+    first, second = (log.read_text() for log in sorted(checkout.glob("build/long-checks/cases/*")))
     assert ("1 failed" in first, "1 passed" in second) == (True, True)
 
 
@@ -107,8 +107,12 @@ def test_a_second_call_omits_what_has_passed_until_the_library_changes(call, tmp
     assert count_runs() == [3, 2]
 
 
-def test_the_checks_fit_in_two_hours():
-    assert sum(one.minutes for one in CHECKS.values()) <= 120
+def test_a_virtual_check_runs_beside_the_others_at_a_low_priority(call, tmp_path):
+    os.mkfifo(tmp_path / "pipe")  # each end waits for the other
+    long_checks.CHECKS["reads"] = Check("timeout 60 grep -qx 19 pipe", 1)
+    long_checks.CHECKS["writes"] = Check("timeout 60 sh -c 'nice > pipe; false'", 1, is_virtual=True)
+    with pytest.raises(SystemExit, match="failed: writes$"):
+        call("reads", "writes")
 
 
 def test_the_manual_describes_each_check():
