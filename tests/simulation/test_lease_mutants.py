@@ -8,6 +8,7 @@ from rapid.simulation.random_worlds.owning import Owning
 from tests.protocol.lease import test_own_lease as own
 from tests.protocol.lease import test_ownership as rules
 from tests.protocol.lease_roles import test_leasing as leases
+from tests.protocol.lease_roles import test_leasing_alone as alone
 from tests.protocol.lease_roles import test_relay as relays
 from tests.support.markers import slow_except
 
@@ -18,7 +19,7 @@ BUDGET = 200
 """Worlds in which a planted bug must show."""
 
 DIRECTED: list[tuple[Mutant, Callable[[], None]]] = [
-    (mutants.voters_grant_after_voting, leases.test_a_voter_that_has_voted_grants_nothing),
+    (mutants.voters_grant_after_voting, alone.test_a_member_that_has_voted_grants_nothing),
     (
         mutants.lease_counts_from_the_answer,
         leases.test_a_lease_counts_from_its_request_however_late_the_answer_comes,
