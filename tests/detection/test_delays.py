@@ -123,3 +123,23 @@ def test_it_knows_its_subjects_and_paces_coordinators_by_the_lag():
     delays.on_timer(0.0, 0.1)
     assert (delays.watches(at(1)), delays.watches(at(2)), delays.is_late(at(1))) == (True, False, False)
     assert delays.coordinator_pause(0.1) == pytest.approx(0.1 * PAUSE_PER_LAG)
+
+
+def test_the_latency_is_the_shortest_round_trip_of_a_present_subject_that_answers():
+    delays = Delays(LAN)
+    delays.watch(20, (), [at(1), at(2), at(3)])
+    for number in (1, 2, 3):
+        delays.on_answer(at(number), number / 100, 0.0)
+    delays.watch(19, [at(2), at(3)], ())
+    assert delays.latency == 0.02
+    delays.on_failure(Edge(member(2), 1, WindowedDetector()(), 0.0), 1.0, is_silent=True)
+    assert delays.latency == 0.03
+
+
+def test_late_answers_of_a_slow_minority_prolong_no_timeout():
+    delays = Delays(LAN)
+    delays.watch(5, (), [at(1), at(2)])
+    for number in (1, 2):
+        delays.on_answer(at(number), 0.5, 0.0)
+    assert delays.slow_timeout == 0
+    assert delays.answer_timeout(0.0) == LAN.probe_timeout / 2
