@@ -1,6 +1,6 @@
 """Of many combinations the ordinary run has few, and each value is in one of them."""
 
-from itertools import product
+from itertools import permutations, product
 
 import pytest
 
@@ -15,7 +15,7 @@ def test_each_value_is_in_one_of_as_few_combinations_as_can_be(lengths: tuple[in
         str(values): {str(place): value for place, value in enumerate(values)}
         for values in product(*map(range, lengths))
     }
-    chosen = [combinations[name] for name in few(combinations)]
+    chosen = [combinations[name] for name in few(combinations, 1)]
     assert len(chosen) == count
     for place, length in enumerate(lengths):
         values = [parameters[str(place)] for parameters in chosen]
@@ -23,5 +23,9 @@ def test_each_value_is_in_one_of_as_few_combinations_as_can_be(lengths: tuple[in
         assert max(map(values.count, values)) <= -(-count // length), "none is there much more often"
 
 
-def test_without_combinations_there_are_none() -> None:
-    assert few({}) == set()
+def test_the_pairs_add_to_the_given_cases():
+    cases = {values: dict(enumerate(values)) for values in product("ab", "cd", "ef")}
+    chosen = few(cases, 2, given := few(cases, 1))
+    assert given < chosen < {*cases}
+    assert len({pair for values in chosen for pair in permutations(values, 2)}) == 6 * 4
+    assert few({}, 1) == set()

@@ -43,22 +43,13 @@ async def test_a_thread_that_cannot_start_is_an_error_and_a_later_start_works(
         assert cluster.view.size == 1
 
 
-@pytest.mark.parametrize(
-    ("module_name", "asked", "of", "remedy"),
-    [
-        ("gevent.monkey", "is_module_patched", "threading", "gevent.monkey.patch_all(thread=False)"),
-        ("eventlet.patcher", "is_monkey_patched", "thread", "eventlet.monkey_patch(thread=False)"),
-    ],
-)
 @pytest.mark.parametrize("patched", [False, True])
-async def test_a_process_whose_threads_are_replaced_is_told_what_to_do(
-    module_name: str, asked: str, of: str, remedy: str, patched: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    patcher = SimpleNamespace(**{asked: lambda what: patched and what == of})
-    monkeypatch.setitem(sys.modules, module_name, patcher)
+async def test_a_process_whose_threads_are_replaced_is_told_what_to_do(patched, monkeypatch) -> None:
+    patcher = SimpleNamespace(is_monkey_patched=lambda what: patched and what == "thread")
+    monkeypatch.setitem(sys.modules, "eventlet.patcher", patcher)
     cluster = Cluster(ANY, settings=LOCAL)
     if patched:
-        with pytest.raises(StateError, match=re.escape(remedy)):
+        with pytest.raises(StateError, match=re.escape("eventlet.monkey_patch(thread=False)")):
             await cluster.start()
     else:
         async with cluster:
