@@ -210,7 +210,7 @@ torchrun: torchrun-handler
 
 ##@ Release
 
-## the checks of a release, within two hours; a second call resumes; OPTIONS="locks fuzz" or --help
+## the checks of a release; a second call resumes; OPTIONS="locks fuzz" or --help
 long-checks: long-checks-install
 	$(BIN)/python -m scripts.release.long_checks $(OPTIONS)
 

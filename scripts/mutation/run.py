@@ -28,7 +28,7 @@ BUILD = ROOT / "build" / "mutants"
 TABLE = tomllib.loads((HERE / "scopes.toml").read_text())
 INPUTS = "rapid/**/*.py", "tests/**/*.py", "scripts/mutation/*.*", "pyproject.toml", "requirements.lock"
 PRELOADED = ["scripts.mutation.trial", "hypothesis", "rapid.simulation", "rapid.testing"]
-"""What each module's session would otherwise import anew."""
+"""The fork server imports these modules once, so that each pytest session starts sooner."""
 
 
 @dataclass(frozen=True)

@@ -488,7 +488,7 @@ def test_a_non_voter_ends_its_backoff_when_a_peer_has_regained_the_quorum() -> N
     checked.run(now + 2 * LAN.probe_interval)
     due = checked.check.due
     checked.check.on_told(at(1), now + 2 * LAN.probe_interval, lost=False)
-    assert checked.check.due == due, "that is no news"
+    assert checked.check.due == due, "the check's deadline must not move"
 
 
 def test_a_voter_without_a_quorum_asks_less_often() -> None:
