@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from rapid.protocol.membership import Membership
+from rapid.protocol.messages import JoinRequest
 from rapid.protocol.parts import Parts
 from rapid.protocol.states import Closed, Departing, Joining, New, Rejoining
 from rapid.protocol.steps import common, departing, joiner, member
@@ -18,7 +19,7 @@ class Steps(NamedTuple):
 
 
 STEPS: dict[type[Any], Steps] = {
-    New: Steps(common.HANDLERS),
+    New: Steps(common.HANDLERS | {JoinRequest: common.on_early_join_request}),
     Joining: Steps(common.HANDLERS | joiner.HANDLERS, joiner.wake),
     Rejoining: Steps(common.HANDLERS | joiner.HANDLERS | joiner.EVICTED_HANDLERS, joiner.wake_evicted),
     Membership: Steps(common.HANDLERS | member.HANDLERS, member.wake),

@@ -1,5 +1,6 @@
 """Processes that start together enter in one view, with few connections and without a pause."""
 
+import asyncio
 from dataclasses import replace
 from random import Random
 
@@ -7,8 +8,10 @@ import pytest
 
 from rapid.protocol.messages import JoinRequest, Snapshot
 from rapid.settings import Settings
-from rapid.simulation import Processors, World
+from rapid.simulation import Link, Processors, Uniform, World
+from rapid.testing import VirtualNetwork
 from tests.support.markers import SLOW
+from tests.virtual.connections.replicas import Replicas
 
 TWO_CORES = replace(Processors.measured(cores=2), started=4e-3, prompt_timers=True)
 ALL = None
@@ -97,6 +100,39 @@ def test_the_first_view_waits_for_a_seed_that_starts_after_the_election():
     world.start(late)
     world.expect_agreement(5.0)
     assert list_sizes(world) == [1, 3]
+
+
+@pytest.mark.parametrize("expected", [1, 3])
+def test_the_first_view_has_a_process_that_asked_the_first_seed_during_its_look_up(expected):
+    async def main(network):
+        replicas = Replicas(network, 10)
+        first, *others, early = replicas.addresses
+
+        async def look_up_slowly():
+            await asyncio.sleep(0.3)
+            return replicas.listed
+
+        replicas.launch([first], seeds=look_up_slowly, bootstrap_expect=expected)
+        await asyncio.sleep(0.27)
+        replicas.launch([early], bootstrap_expect=expected)
+        await asyncio.sleep(0.03)
+        replicas.launch(others, bootstrap_expect=expected)
+        await replicas.until_formed(replicas.addresses, 5.0)
+        return replicas.members[first].view.version
+
+    assert VirtualNetwork().run(main) == 2
+
+
+def test_the_first_view_has_a_seed_whose_refusal_was_overtaken_by_the_first_seeds_request():
+    world = World(1, trace_limit=0)
+    first, second, *others = add(world, 10, ALL, 3)
+    world.link(first, second, Link(latency=Uniform(0.02, 0.02)))
+    world.start(second)
+    world.run(0.002)  # the refusal is on its way
+    world.heal()
+    world.start([first, *others])
+    world.expect_agreement(5.0)
+    assert list_sizes(world) == [1, 10]
 
 
 def test_an_admitted_seed_sends_no_view_to_the_members_that_have_asked_it():

@@ -104,6 +104,7 @@ def test_the_wait_for_a_slow_broadcaster_counts_as_a_wait_for_the_crowd_but_not_
 def test_only_a_slow_refusal_keeps_a_joiner_waiting_for_the_first_seed(took, asks_at):
     joiner = behind_nine()
     joiner.attempt.unreachable(at(2), took, refused=True)
+    assert [to for to, _ in joiner.sent()] == [at(2)], "it may have started since it refused"
     assert joiner.next_request()[:2] == (pytest.approx(asks_at), at(11))
 
 
