@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from importlib import import_module
 
 import pytest
@@ -50,6 +50,19 @@ async def test_the_tasks_that_gather_leaves_at_an_error_end_with_the_work(networ
     block.cancel()
     await asyncio.gather(block, return_exceptions=True)
     assert all(task.cancelled() for task in tasks)
+
+
+@virtual
+async def test_the_tasks_of_a_lock_in_a_closed_generator_end_before_the_release(network):
+    async def produce(locks):
+        async with locks.hold("x"):
+            yield asyncio.create_task(in_finally([]))
+
+    async with rapid.locks(await network.add()) as locks:
+        async with aclosing(produce(locks)) as tasks:
+            task = await anext(tasks)
+            await asyncio.sleep(0)
+        assert task.cancelled()
 
 
 # tasks that the work's timers create later
