@@ -43,7 +43,7 @@ class TaskReporter:
             self._cancelled_from.add(created_at)
             self._about(item, task).report(
                 WARNING,
-                "a task is cancelled with the shard or singleton that started it",
+                "a task is cancelled with the exclusive work that started it",
                 created_at=created_at,
                 remedy=f"end the work's own tasks in a TaskGroup or in `finally`; {PROCESS_WIDE}",
             )

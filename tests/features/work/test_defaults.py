@@ -15,7 +15,7 @@ from rapid.testing import virtual
 from .service import forever
 from .test_cancellation import as_lock, as_shard, as_singleton, as_tick, play
 
-CANCELLED = "a task is cancelled with the shard or singleton that started it"
+CANCELLED = "a task is cancelled with the exclusive work that started it"
 
 
 async def as_advisory_singleton(member, body):
