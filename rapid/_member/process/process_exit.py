@@ -3,11 +3,9 @@ failure."""
 
 import atexit
 import os
-import sys
 import warnings
 from concurrent.futures import Future
 from typing import Protocol, override
-lazy from multiprocessing.util import Finalize
 
 from rapid._base.concurrency.waiting import wait_for_all
 from rapid._base.log import flush
@@ -40,7 +38,6 @@ def register(member: Retiring) -> None:
         _members.clear()
         _pid = os.getpid()
         atexit.register(retire_all)
-        _register_in_worker()
     _members.add(member)
 
 
@@ -72,12 +69,3 @@ def retire_all() -> None:
             ResourceWarning,
             stacklevel=2,
         )
-
-
-def _register_in_worker() -> None:
-    """Register :func:`retire_all` in a child of multiprocessing, which does not run atexit's functions."""
-    process = sys.modules.get("multiprocessing.process")
-    if process is not None and process.parent_process() is not None:
-        # a low priority, so that it runs after the child's own children have ended, which may still use the
-        # member
-        Finalize(None, retire_all, exitpriority=-1)
