@@ -7,26 +7,11 @@ from types import FunctionType, MethodType
 
 from rapid._base.callables import checked_plain, refuse_coroutine
 from rapid._base.log import log
-from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
+from rapid.detection.failure_detector import FailureDetectorFactory
 from rapid.errors import SettingsError
 
 DETECTOR_REPLACED = "the failure detector raised and is replaced by the default one"
 """The log event for a member's first replaced failure detector. Later replacements are only counted."""
-
-
-def contained(
-    make: FailureDetectorFactory, default: FailureDetectorFactory, failed: Callable[[], bool]
-) -> FailureDetectorFactory:
-    """Wrap a factory, so that its failure detectors never raise: one that does is replaced by a default one.
-
-    The same happens when the factory itself raises. ``failed()`` is called for each replacement, and returns
-    whether it is the first.
-    """
-
-    def made() -> FailureDetector:
-        return ContainedDetector(make, default, failed)
-
-    return made
 
 
 @cache
@@ -37,6 +22,9 @@ def _warn_of_none(name: str) -> None:
 
 class ContainedDetector:
     """A failure detector of the application. The default one replaces it as soon as it raises.
+
+    The same happens when ``make`` itself raises. ``failed()`` is called for each replacement, and returns
+    whether it is the first.
 
     The protocol may read ``faulty`` at any time, so this wrapper caches it. It reads the application's
     ``faulty`` only after a missed probe, or after any probe while the subject counts as faulty.
