@@ -34,10 +34,6 @@ class ForkedProcess:
         """Wait until the process has ended, and return its exit status."""
         return await asyncio.shield(self._status)
 
-    def send_signal(self, number: int) -> None:
-        """Send a signal to the process."""
-        os.kill(self.pid, number)
-
     def close(self) -> None:
         """Close the streams to the process."""
         self._closing.close()
