@@ -91,9 +91,6 @@ class ConflictStudy:
         require_at_least("nodes", self.nodes, 2, "members")
         if not 1 <= self.k <= 32:
             raise ScenarioError("k", f"must be between 1 and 32, got {self.k} rings")
-        for name in ("h", "l", "failed"):
-            if not getattr(self, name):
-                raise ScenarioError(name, "expected at least one value")
         for h in self.h:
             if not 1 <= h <= self.k:
                 raise ScenarioError("h", f"the high watermark must be between 1 and k={self.k}, got {h}")

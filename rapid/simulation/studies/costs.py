@@ -110,8 +110,6 @@ class CostStudy:
     seed: int = 1
 
     def __post_init__(self) -> None:
-        if not self.nodes:
-            raise ScenarioError("nodes", "expected at least one size")
         for nodes in self.nodes:
             if nodes < 3:
                 raise ScenarioError(

@@ -48,8 +48,6 @@ class SpectrumStudy:
     seed: int = 1
 
     def __post_init__(self) -> None:
-        if not self.nodes:
-            raise ScenarioError("nodes", "expected at least one size")
         for nodes in self.nodes:
             require_at_least("nodes", nodes, 2, "members")
         if not 1 <= self.k <= 32:

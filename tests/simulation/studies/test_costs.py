@@ -85,7 +85,7 @@ def test_rows_come_in_the_order_asked_for() -> None:
     assert [row.nodes for row in study.combined(map(study.measure, study.parts()))] == [3, 9, 5]
 
 
-@pytest.mark.parametrize("nodes", [(), (2,), (50, 0)])
+@pytest.mark.parametrize("nodes", [(2,), (50, 0)])
 def test_what_is_out_of_range_is_named(nodes: tuple[int, ...]) -> None:
     with pytest.raises(ScenarioError) as refused:
         CostStudy(size=one, nodes=nodes)

@@ -47,7 +47,6 @@ def test_the_seed_decides_and_nothing_else() -> None:
 @pytest.mark.parametrize(
     ("field", "values"),
     [
-        ("nodes", {"nodes": ()}),
         ("nodes", {"nodes": (50, 1)}),
         ("k", {"k": 0}),
         ("k", {"k": 33}),
