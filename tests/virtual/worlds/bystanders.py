@@ -1,10 +1,29 @@
-"""Tasks of the whole process that some work happens to start. The work's end must not disturb them."""
+"""Tasks of the whole process that some work happens to start. Only the work's failure may end them."""
 
 import asyncio
 from contextlib import suppress
 from contextvars import copy_context
+from functools import partial
 
 PERIOD = 0.4
+
+
+class Starter:
+    """A lock's body, or a schedule's ticks under one lease. Use ``with`` around the application's code."""
+
+    def __init__(self, is_lost):
+        self._is_lost, self._has_raised = is_lost, False
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, *_):
+        self._has_raised |= kind is not None
+
+    @property
+    def ends_tasks(self):
+        """The manual's two reasons for which the tasks end without ``cancel_tasks``."""
+        return self._has_raised or self._is_lost()
 
 
 class Bystander:
@@ -15,24 +34,24 @@ class Bystander:
         self._task = None
         self._requests = set()
 
-    def start(self):
-        """Start the background task, if this is the client's first use."""
-        if self._task is None:
-            self._task = self._create_task(self._stay_connected(), copy_context())
+    def start(self, *starters):
+        """Start the background task, unless it is running."""
+        if self._task is None or self._task.done():
+            self._task = self._create_task(self._stay_connected(), copy_context(), starters)
 
-    def request(self, context):
+    def request(self, context, *starters):
         """Serve a request in the context of work that has ended."""
-        task = self._create_task(asyncio.sleep(0.05), context.copy())
+        task = self._create_task(asyncio.sleep(0.05), context.copy(), starters)
         self._requests.add(task)
         task.add_done_callback(self._requests.discard)
 
-    def _create_task(self, coroutine, context):
+    def _create_task(self, coroutine, context, starters):
         task = asyncio.create_task(coroutine, context=context)
-        task.add_done_callback(self._check)
+        task.add_done_callback(partial(self._check, starters))
         return task
 
-    def _check(self, task):
-        if task.cancelled():
+    def _check(self, starters, task):
+        if task.cancelled() and not any(one.ends_tasks for one in starters):
             how = f"{task.get_coro().__name__} was cancelled"
             # later, because the end of the process cancels it too
             task.get_loop().call_later(0.01, self._violate, "bystanders", how)

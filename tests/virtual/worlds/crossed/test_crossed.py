@@ -2,9 +2,12 @@
 
 import pytest
 
+import rapid
+from rapid._features.locking.body import Body
 from rapid._features.messaging.inbox import Inbox
 from rapid._features.work.guard import Guard
 from rapid._features.work.leftovers import Leftovers
+from rapid._features.work.steps import guards
 from rapid._features.work.task_reporter import TaskReporter
 from rapid.protocol.lease import ownership
 from tests.support.markers import slow_except, verify_except
@@ -54,6 +57,18 @@ def a_lost_lock_has_the_next_request(plant):
     plant.setattr(Guard, "_is_late", lambda guard, _: guard._has_late_tasks)
 
 
+async def end_all_tasks(*_):
+    guards.get()[-1].end_all_tasks()
+
+
+def a_release_ends_all_tasks(plant):
+    planted.before(plant, Body, "__aexit__", end_all_tasks)
+
+
+def a_planned_move_ends_the_tasks_of_ticks(plant):
+    planted.before(plant, rapid.schedule, "_drain", end_all_tasks)
+
+
 def gaps_are_not_told(plant):
     plant.setattr(Inbox, "_add_gap", lambda *_: None)
 
@@ -68,6 +83,8 @@ PLANTED = [
     (survivors_are_waited_for, "locks are released"),
     (clean_ups_are_waited_for_without_end, "locks are released"),
     (a_lost_lock_has_the_next_request, "bystanders"),
+    (a_release_ends_all_tasks, "bystanders"),
+    (a_planned_move_ends_the_tasks_of_ticks, "bystanders"),
     (planted.an_earlier_state_is_sent, "stale state"),
     (planted.an_unknown_outcome_counts_as_a_refusal, "not executed"),
 ]

@@ -8,7 +8,7 @@ from itertools import repeat
 
 import rapid
 from tests.virtual.worlds.bodies import sleeps, swallows
-from tests.virtual.worlds.bystanders import Bystander
+from tests.virtual.worlds.bystanders import Bystander, Starter
 from tests.virtual.worlds.crossed.strays import CLEANUP_TIMEOUT, Helper, Scheduler
 
 BLOCKS = ("messages", "locks", "shards", "singleton", "schedule")
@@ -17,6 +17,8 @@ COMMIT = 0.03
 """Seconds of the leader's clean-up."""
 present_block = ContextVar("present_block", default="")
 """The block whose work takes a lock. With ``cancel_tasks``, it has no bystanders."""
+present_ticks = ContextVar("present_ticks", default=())
+"""The starter of the tick that takes a lock, if any. The body's tasks belong to that schedule too."""
 
 
 class Worker:
@@ -26,7 +28,7 @@ class Worker:
         self.world, self.oracle, self.random = world, world.oracle, world.network.random
         self.address, self.name = address, f"{world.network.name(address)}.{world.starts[address]}"
         self.cluster = None
-        self.blocks, self.stays, self.turns = {}, {}, {}
+        self.blocks, self.stays, self.turns, self.starters = {}, {}, {}, {}
         self.bystander = Bystander(
             self._report_bystander, partial(self.oracle.counts.update, ["reconnections"])
         )
@@ -103,9 +105,20 @@ class Worker:
     def _pause(self, *seconds):
         return asyncio.sleep(self.random.choice(seconds))
 
-    def _use_client(self, work):
+    def _use_client(self, work, *starters):
         if work == self.starts_bystander:
-            self.bystander.start()
+            self.bystander.start(*starters)
+
+    def _find_starter_of_ticks(self):
+        lease, lapses = self.cluster.lease, self.cluster.stats.get("lease_lapses")
+
+        def is_lost():  # the counter remembers a loss after a late renewal
+            is_ending = lease.remaining <= self.world.plan.lease / 10 + 1e-6
+            return is_ending or self.cluster.stats.get("lease_lapses") != lapses
+
+        if lease not in self.starters or self.starters[lease].ends_tasks:
+            self.starters[lease] = Starter(is_lost)
+        return self.starters[lease]
 
     def _start_scheduler(self, turn, block):
         return Scheduler(self.oracle, turn, cancel_tasks=self.world.plan.cancels == block)
@@ -146,10 +159,12 @@ class Worker:
     async def _tick(self, tick, token):
         turn, _ = self.oracle.begin("schedule", self, token)
         self.oracle.tick(tick, turn)
-        self._use_client("schedule")
-        present_block.set("schedule")
-        scheduler = self._start_scheduler(turn, "schedule")
-        await self.random.choice([self.lock, self.call, self.publish])()
+        with self._find_starter_of_ticks() as starter:
+            self._use_client("schedule", starter)
+            present_block.set("schedule")
+            present_ticks.set((starter,))
+            scheduler = self._start_scheduler(turn, "schedule")
+            await self.random.choice([self.lock, self.call, self.publish])()
         self.oracle.step(turn)
         scheduler.stop()  # the next tick may come under the same lease
 
@@ -218,13 +233,15 @@ class Worker:
             async with locks.hold(
                 name, timeout=patience, cancel_tasks=name == "b", cleanup_timeout=limit
             ) as held:
+                starter, ticks = Starter(held.stop.is_set), present_ticks.get()
                 if present_block.get() != self.world.plan.cancels:
                     loop = asyncio.get_running_loop()
-                    afterwards.callback(loop.call_soon, self.bystander.request, copy_context())
+                    # the next request survives even a lost lock
+                    afterwards.callback(loop.call_soon, self.bystander.request, copy_context(), *ticks)
                     if name != "b":
-                        self._use_client("lock")
+                        self._use_client("lock", starter, *ticks)
                 turn, _ = self.oracle.begin(f"lock {name}", self, held.token)
-                with ExitStack() as at_end:
+                with starter, ExitStack() as at_end:
                     if name in ("a", "b"):
                         self._start_strays(turn, held, at_end, afterwards, hangs=hangs)
                     await self._work_under_lock(name, turn)
