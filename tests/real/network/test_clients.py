@@ -2,11 +2,14 @@
 
 import signal
 import time
+from functools import partial
 
 import pytest
 
 from benchmarks.clients.site import Site, find_arrivals, wait
 from rapid._tools.bench.network import Network, between
+
+from .cluster import PREFERENCE
 
 pytestmark = [pytest.mark.network, pytest.mark.timeout(300)]
 
@@ -18,7 +21,9 @@ class Service:
         self.servers = [self.start(number) for number in range(3)]
 
     def start(self, number):
-        return self.site.start("server", self.site.seeds[number], self.hosts[number].command)
+        # a server that other tests starve delays its ticks, whatever its clients do
+        preferred = partial(self.hosts[number].command, "nice", "-n", str(PREFERENCE))
+        return self.site.start("server", self.site.seeds[number], preferred)
 
     def find(self, event, since):
         return sorted(
