@@ -152,7 +152,7 @@ class Topic:
             atexit.unregister(self._exit)
             if current[1] is not None:
                 atexit.register(self._exit)
-                Finalize(None, self._exit, exitpriority=0)  # a child of multiprocessing skips atexit
+                Finalize(None, self._exit, exitpriority=0)  # a child of Celery's billiard skips atexit
 
     def _exit(self) -> None:
         if os.getpid() in self._by_process and os.getpid() in _loops:
