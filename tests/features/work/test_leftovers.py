@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from importlib import import_module
 
 import pytest
@@ -53,16 +53,19 @@ async def test_the_tasks_that_gather_leaves_at_an_error_end_with_the_work(networ
 
 
 @virtual
-async def test_the_tasks_of_a_lock_in_a_closed_generator_end_before_the_release(network):
+async def test_a_break_out_of_a_generator_releases_its_lock_and_spares_the_consumers_tasks(network):
     async def produce(locks):
         async with locks.hold("x"):
-            yield asyncio.create_task(in_finally([]))
+            yield
+
+    async def consume(locks):
+        async for _ in produce(locks):
+            return asyncio.create_task(forever())
 
     async with rapid.locks(await network.add()) as locks:
-        async with aclosing(produce(locks)) as tasks:
-            task = await anext(tasks)
-            await asyncio.sleep(0)
-        assert task.cancelled()
+        task = await asyncio.create_task(consume(locks))
+        async with locks.hold("x", timeout=1):
+            assert task.cancel()
 
 
 # tasks that the work's timers create later
