@@ -79,9 +79,18 @@ def run_world(seed):
     for number in range(rng.randint(0, 3)):
         one = rng.choice(healthy)
         world.after(rng.uniform(0, 8), lambda one=one, n=number: world.update(one, metadata={"n": str(n)}))
+
+    def pause(one, seconds):
+        # "Corner cases" of design.md: a view change that needs this voter leaves no margin for a pause
+        is_large = size > world.settings.full_mesh_limit
+        is_needed = one in owners.keepers and voters - len(failed) == voters // 2 + 1
+        is_deciding = any(process.node.wanted for process in world.live)
+        if not (is_large and is_needed and is_deciding):
+            world.pause(one, seconds)
+
     for start in (0, 5):
         one, seconds = rng.choice(healthy), rng.choice([1.0, rng.random()]) * world.settings.lease / 2
-        world.after(start + rng.uniform(0, 2.5), lambda one=one, seconds=seconds: world.pause(one, seconds))
+        world.after(start + rng.uniform(0, 2.5), lambda one=one, seconds=seconds: pause(one, seconds))
     world.run(14.0)
     return owners.interrupted(besides=gone)
 
