@@ -60,7 +60,9 @@ async def test_a_break_out_of_a_generator_releases_its_lock_and_spares_the_consu
 
     async def consume(locks):
         async for _ in produce(locks):
-            return asyncio.create_task(forever())
+            task = asyncio.create_task(forever())
+            break
+        return task
 
     async with rapid.locks(await network.add()) as locks:
         task = await asyncio.create_task(consume(locks))
