@@ -1,11 +1,12 @@
 """The rules "count", "continue" and "begin" of docs/internals/ownership.md, for the items of one member."""
 
+import gc
 from math import inf
 
 import pytest
 
 from rapid.protocol.lease.drift import DRIFT
-from rapid.protocol.lease.ownership import Ownership
+from rapid.protocol.lease.ownership import Loss, Ownership
 
 T = 2.0
 WAIT = T * (1 + DRIFT)
@@ -224,3 +225,15 @@ def test_received_items_keep_the_versions_of_their_own_claims(mine: Ownership[st
     assert mine.receive("c", 6, "x")
     assert mine.receive("c", 7, "y")
     assert not mine.receive("c", 6, "y")
+
+
+def test_views_leave_nothing_behind_although_a_hand_off_may_take_a_day():
+    def count_losses():
+        gc.collect()
+        return sum(type(one) is Loss for one in gc.get_objects())
+
+    ownership, before = Ownership(4.0), count_losses()
+    for version in range(1, 100):
+        ownership.follow("cluster", version, ["job"], version, skipped=False, granted=86_400.0)
+        ownership.on_renewed("cluster", version, version + 4.0, settled=True)
+    assert count_losses() <= before + 1
