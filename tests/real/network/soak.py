@@ -32,6 +32,7 @@ GROWTH = {"kB": 4000, "descriptors": 4, "threads": 0, "threads in pools": 8}
 """By how much a process's lower quartile in the run's last quarter may exceed its median in the second.
 
 A leak raises even the low values. Connections come and go with the faults, and bounded caches fill slowly.
+"kB" is the allocated memory. The resident size stays several MB higher after a burst of connections.
 """
 FEWEST_SAMPLES = 10
 """In each quarter. There is one each second."""
@@ -61,8 +62,9 @@ class SoakWorkers(Workers):
         if time.monotonic() > self._sampled_at + 1:
             self._sampled_at = time.monotonic()
             for name, process in (self.running[host] for host in self.lasting if host in self.running):
-                with suppress(FileNotFoundError, ProcessLookupError):  # one of its threads has just ended
-                    self.record("usage", process=name, **measure_usage(process.pid))
+                if heap := self.log.newest.get((name, "heap")):
+                    with suppress(FileNotFoundError, ProcessLookupError):  # one of its threads has just ended
+                        self.record("usage", process=name, kB=heap["kB"], **measure_usage(process.pid))
 
 
 def measure_usage(pid):
@@ -70,7 +72,6 @@ def measure_usage(pid):
     threads = [(task / "comm").read_text() for task in (proc / "task").iterdir()]
     pooled = sum(name.startswith(POOLS) for name in threads)
     return {
-        "kB": int((proc / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") // 1024,
         "descriptors": len(os.listdir(proc / "fd")),
         "threads": len(threads) - pooled,
         "threads in pools": pooled,
@@ -133,6 +134,7 @@ def find_problems(entries):
 def run(seed, seconds, folder, members, listed):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     os.environ["RAPID_SECRET"] = secrets.token_urlsafe(32)
+    os.environ["PYTHONMALLOC"] = "malloc"  # so that the heap includes Python's objects
     with Network(members) as network, SoakWorkers(folder, range(members)[-LASTING:]) as workers:
         workers.record("setup", name="state", seed=seed)
         Soak("state", seed, network, workers, ROOT, listed).run(seconds)

@@ -1,6 +1,7 @@
 """The program of ``worker.py`` with TLS, a lock, a schedule and messages. The secret is in RAPID_SECRET."""
 
 import asyncio
+import ctypes
 import itertools
 import json
 import os
@@ -17,6 +18,16 @@ record = worker["record"]
 LOCK = "lock"
 FRESH = 3.0
 """Seconds for which a tick, a message or a step under the lock shows that its feature works."""
+
+
+class Heap(ctypes.Structure):
+    """glibc's ``struct mallinfo2``."""
+
+    names = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
+    _fields_ = tuple((name, ctypes.c_size_t) for name in names.split())
+
+
+read_heap = ctypes.CFUNCTYPE(Heap)(("mallinfo2", ctypes.CDLL(None)))
 
 
 async def hold_in_turn(locks):
@@ -61,6 +72,7 @@ async def publish(peers, listener):
     for number in itertools.count():
         peers.publish(json.dumps([os.getpid(), number]).encode())
         record("heard", senders=listener.list_heard())
+        record("heap", kB=((heap := read_heap()).uordblks + heap.hblkhd) // 1024)
         await asyncio.sleep(1)
 
 
