@@ -73,12 +73,12 @@ def run_all(names: Sequence[str]) -> list[str]:
 
 
 def print_table(names: Sequence[str]) -> None:
-    print(f"\n{'check':<15}{'result':<12}log")
+    print(f"\n{'check':<17}{'result':<12}log")
     for name in names:
         for log in (attempts := list_attempts(name)):
-            print(f"{name:<15}{log.name.split('.')[1]:<12}{log.relative_to(ROOT)}")
+            print(f"{name:<17}{log.name.split('.')[1]:<12}{log.relative_to(ROOT)}")
         if not any(fingerprint(CHECKS[name]) in log.name for log in attempts):
-            print(f"{name:<15}not run on this library")
+            print(f"{name:<17}not run on this library")
 
 
 def main() -> None:
