@@ -27,9 +27,6 @@ class Heap(ctypes.Structure):
     _fields_ = tuple((name, ctypes.c_size_t) for name in names.split())
 
 
-read_heap = ctypes.CFUNCTYPE(Heap)(("mallinfo2", ctypes.CDLL(None)))
-
-
 async def hold_in_turn(locks):
     for number in itertools.count():
         with suppress(rapid.LeaseLost, rapid.WaitTimeout):
@@ -69,6 +66,8 @@ class Listener:
 
 
 async def publish(peers, listener):
+    # not at the import, which must also work without glibc
+    read_heap = ctypes.CFUNCTYPE(Heap)(("mallinfo2", ctypes.CDLL(None)))
     for number in itertools.count():
         peers.publish(json.dumps([os.getpid(), number]).encode())
         record("heard", senders=listener.list_heard())
