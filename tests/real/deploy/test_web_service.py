@@ -204,6 +204,17 @@ def test_a_frozen_pod_is_restarted(shop):
     shop.report_work(frozen.frozen_at[0], "the freeze")
 
 
+def await_endpoint_controller(shop):
+    """After an outage, that controller updates a slice only once until its cache has caught up."""
+
+    def list_marks():
+        return {one["metadata"]["labels"].get("mark") for one in shop.node.slices}
+
+    for mark in "ab":
+        shop.kubectl("label", "--overwrite", "service/shop", f"mark={mark}")
+        shop.wait(lambda mark=mark: mark in list_marks())
+
+
 def test_a_restart_of_the_api_server_pauses_only_exclusive_work(shop):
     before, problems = shop.scale(2), shop.problems()
     with shop.api.stopped():
@@ -212,6 +223,7 @@ def test_a_restart_of_the_api_server_pauses_only_exclusive_work(shop):
     assert shop.scale(2) == before
     assert shop.problems() == problems
     shop.report_work(returned_at, "the API server's return")
+    await_endpoint_controller(shop)
 
 
 def test_a_pod_that_the_node_controller_has_marked_unready_works_again(shop):
@@ -223,17 +235,6 @@ def test_a_pod_that_the_node_controller_has_marked_unready_works_again(shop):
         lambda: shop.api.request("GET", f"{PODS}/{name}")["status"]["conditions"][0]["status"] == "True"
     )
     assert shop.scale(2) == before
-
-
-def await_endpoint_controller(shop):
-    """After an outage, that controller updates a slice only once until its cache has caught up."""
-
-    def list_marks():
-        return {one["metadata"]["labels"].get("mark") for one in shop.node.slices}
-
-    for mark in "ab":
-        shop.kubectl("label", "--overwrite", "service/shop", f"mark={mark}")
-        shop.wait(lambda mark=mark: mark in list_marks())
 
 
 @pytest.mark.timeout(900)
