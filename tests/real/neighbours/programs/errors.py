@@ -169,7 +169,10 @@ async def request(port, key, how, case, is_sampled):
     ]
     lines += ["accept: text/event-stream"] * (how == "streaming")
     writer.write("\r\n".join([*lines, "", ""]).encode())
-    await reader.read()
+    if (SERVER, how) == ("hypercorn", "streaming"):  # it leaves any application's unfinished response open
+        await until(lambda: user in result["handled"])
+    else:
+        await reader.read()
     writer.close()
 
 
