@@ -138,6 +138,7 @@ class ViewHistory:
 
         A member works if ``me``, or another working member, observes it without reporting it. All others have
         failed, also those whose observers have all failed too, so that nobody is left to report them.
+        Such a member is spared if it has reported others. It vouches for nobody, as it may have failed since.
         """
         view, rings = self.view, self.rings
         if view is None or view is not self.view:  # another thread has just added a view
@@ -153,7 +154,9 @@ class ViewHistory:
                 if (members[observer].endpoint, members[subject].node_id) not in down:
                     working.add(subject)
                     queue.append(subject)
-        return [member for at, member in enumerate(members) if at not in working]
+        reported = {subject for _, subject in down}
+        spared = {by for by, _ in down} - {one.endpoint for one in members if one.node_id in reported}
+        return [one for at, one in enumerate(members) if at not in working and one.endpoint not in spared]
 
     def find_lost_voters(self, me: str, reported: Iterable[str]) -> list[str]:
         """Return the voters that have failed, or that ``me`` reports: a non-voter hears few others."""

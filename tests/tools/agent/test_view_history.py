@@ -204,3 +204,47 @@ def test_the_reports_tell_who_moved_to_a_new_cluster(reason, follows, outcome):
     why = stub.record.why(at(1))
     assert [removal["outcome"] for removal in why["removals"]] == [outcome]
     assert ("as failed" in as_text(why)) == (outcome == "failed")
+
+
+def orphaned(size):
+    """Return a cluster, a member that the first does not observe, and that member's observers."""
+    stub = formed(size)
+    view = stub.configuration
+    orphan = next(one for one in map(at, range(1, size)) if at(0) not in view.observers(one))
+    return stub, orphan, set(view.observers(orphan))
+
+
+def crash(stub, members):
+    for one in members:
+        observers = stub.configuration.observers(one)
+        stub.alert(one, [ring for ring, observer in enumerate(observers) if observer not in members])
+
+
+def failed(stub):
+    return {one.endpoint for one in stub.record.find_failed(str(at(0)))}
+
+
+@pytest.mark.parametrize("size", [8, 12, 20])
+def test_a_survivor_that_reports_has_not_failed_with_its_observers(size):
+    stub, survivor, observers = orphaned(size)
+    assert observers & set(stub.configuration.subjects(survivor))
+    crash(stub, observers)
+    assert failed(stub) == observers
+    assert stub.record.find_lost_voters(str(at(0)), []) == sorted(map(str, observers))
+
+
+def test_a_member_that_is_reported_has_failed_whatever_it_reported_before():
+    stub = formed(12)
+    observer = next(one for one in stub.configuration.observers(at(1)) if one != at(0))
+    crash(stub, {at(1)})
+    crash(stub, {at(1), observer})
+    assert failed(stub) == {at(1), observer}
+
+
+def test_the_last_report_of_a_crashed_member_does_not_revive_its_subjects():
+    stub, orphan, observers = orphaned(12)
+    first = stub.configuration.subjects(orphan)[0]
+    stub.alert(first, [0])
+    dead = set(map(at, range(1, 12)))
+    crash(stub, dead)
+    assert failed(stub) >= dead - {orphan} >= observers
