@@ -21,8 +21,9 @@ class Service:
         self.servers = [self.start(number) for number in range(3)]
 
     def start(self, number):
-        # a server that other tests starve delays its ticks, whatever its clients do
-        preferred = partial(self.hosts[number].command, "nice", "-n", str(PREFERENCE))
+        # A server that other tests starve delays its ticks, whatever its clients do. Linux may divide the CPU
+        # among sessions before niceness counts, and each agent of those tests has its own.
+        preferred = partial(self.hosts[number].command, "setsid", "nice", "-n", str(PREFERENCE))
         return self.site.start("server", self.site.seeds[number], preferred)
 
     def find(self, event, since):
