@@ -160,6 +160,9 @@ def test_a_selector_that_differs_between_releases_gives_no_second_owner(shop):
 
     shop.scale(1)
     release("1", 0)
+    shop.scale(1)
+    # until it has ended, the pod whose selector covers all releases could lead the next one into its cluster
+    shop.wait(lambda: len(shop.api.items(PODS)) == 1)
     before, old = shop.scale(1), shop.pods()
     release("2", 30)  # the old pod stays for longer than a new cluster waits
     shop.wait(lambda: len(shop.pods()) == 2)
