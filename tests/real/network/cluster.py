@@ -31,6 +31,12 @@ PREFERENCE = -5
 """The niceness of the agents, so that other load on this machine does not look like a network fault."""
 
 
+def prefer(host):
+    """Return a wrapper for commands on a host, which gives them the agents' share of the CPU."""
+    # Linux may divide the CPU among sessions before niceness counts, and each agent has its own
+    return lambda *command: host.command("setsid", "nice", "-n", str(PREFERENCE), *command)
+
+
 class AgentCluster:
     """A cluster of ``count`` agents, until the end of the ``with``; ``agents[n]`` runs on ``hosts[n]``."""
 

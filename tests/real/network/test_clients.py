@@ -2,14 +2,13 @@
 
 import signal
 import time
-from functools import partial
 
 import pytest
 
 from benchmarks.clients.site import Site, find_arrivals, wait
 from rapid._tools.bench.network import Network, between
 
-from .cluster import PREFERENCE
+from .cluster import prefer
 
 pytestmark = [pytest.mark.network, pytest.mark.timeout(300)]
 
@@ -21,10 +20,8 @@ class Service:
         self.servers = [self.start(number) for number in range(3)]
 
     def start(self, number):
-        # A server that other tests starve delays its ticks, whatever its clients do. Linux may divide the CPU
-        # among sessions before niceness counts, and each agent of those tests has its own.
-        preferred = partial(self.hosts[number].command, "setsid", "nice", "-n", str(PREFERENCE))
-        return self.site.start("server", self.site.seeds[number], preferred)
+        # a server that other tests starve delays its ticks, whatever its clients do
+        return self.site.start("server", self.site.seeds[number], prefer(self.hosts[number]))
 
     def find(self, event, since):
         return sorted(

@@ -10,6 +10,7 @@ import pytest
 from rapid._tools.bench.network import Network
 
 from . import sidecar
+from .cluster import prefer
 from .workers import Workers
 
 pytestmark = [pytest.mark.network, pytest.mark.timeout(300)]
@@ -23,7 +24,8 @@ class Site:
     def start(self, *numbers, **options):
         for number in numbers:
             usual = {"listen": self.address(number), "seeds": [self.address(0)], "bootstrap_expect": 1}
-            self.workers.start(number, usual | options, wrap=self.hosts[number].command)
+            # an observer that other tests overload finds nobody starved
+            self.workers.start(number, usual | options, wrap=prefer(self.hosts[number]))
 
     def address(self, number):
         return f"{self.hosts[number].address}:{PORT}"
