@@ -58,6 +58,8 @@ class Inbox:
     ) -> None:
         self.entering = True
         """True while the context is being entered. Messages published before then do not count as lost."""
+        self.has_publishers = False
+        """Whether any member is known to have published on this topic."""
         self._limit = limit
         self._deliver = deliver
         self._report = report
@@ -78,6 +80,7 @@ class Inbox:
 
     def accept(self, sender: Member, batch: Batch) -> None:
         """Queue a batch's messages for the handler, skipping duplicates and recording any gap."""
+        self.has_publishers |= bool(batch.first or batch.payloads)
         stream = self._streams.get(batch.origin)
         if batch.flags & EARLY and (stream is None or batch.first > stream.expected):
             return

@@ -331,3 +331,35 @@ async def test_no_handler_sees_the_context_variables_of_another(network):
         for payload in numbers(2, start=4):
             await peers.call(b.me, payload)
     assert seen == [(payload, None) for payload in numbers(6)]
+
+
+@pytest.mark.parametrize("other_topic", [False, True])
+@virtual
+async def test_a_call_to_a_starting_member_names_the_context_that_it_has_not_entered(network, other_topic):
+    a, b = await network.start(2)
+    async with listening([b] if other_topic else [], name="other"), rapid.messages(a, "cache") as peers:
+        with pytest.raises(rapid.NotExecuted, match=r"has not entered messages\('cache'\)"):
+            await peers.call(b.me, b"")
+        assert await peers.gather(b"") == {}
+
+
+@pytest.mark.parametrize(
+    ("publishes", "missed", "warns"), [(False, None, False), (True, None, True), (False, dict, True)]
+)
+@virtual
+async def test_a_failure_warns_of_missed_messages_unless_the_topic_carries_only_calls(
+    network, publishes, missed, warns
+):
+    a, b, c = await network.start(3)
+    async with (
+        rapid.messages(a, "topic", lambda *_: None, missed=missed),
+        rapid.messages(b, "topic") as peers,
+    ):
+        await peers.call(a.me, b"")
+        if publishes:
+            peers.publish(b"")
+        await network.crash(c)
+        await a.wait_for(predicate=lambda view: len(view) == 2)
+        await asyncio.sleep(1)
+        assert any(entry.event == "messages may have been missed" for entry in network.events) == warns
+        assert bool(a.stats["message_gaps"]) == warns

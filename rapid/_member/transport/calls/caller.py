@@ -295,7 +295,7 @@ class RemoteLink(Link):
         if code is grpc.StatusCode.UNAVAILABLE:
             transport.outages.failed(self._peer, explain(details))
         if code is grpc.StatusCode.UNIMPLEMENTED:
-            self.end("it serves no calls, or runs a release without them", unsent=ServiceAbsent)
+            self.end("it serves no calls: it has not entered a context that takes them", unsent=ServiceAbsent)
         else:
             self.end(
                 explain(details),
