@@ -1,7 +1,11 @@
 """The admin token: what counts as one, where it is read from, and what it guards."""
 
 import asyncio
+import base64
 import os
+import random
+import textwrap
+from itertools import count
 
 import pytest
 from structlog.testing import capture_logs
@@ -24,6 +28,42 @@ PLACEHOLDERS = [
     *("{{ token }}", "{{.T}}", "${{ secrets.T }}", '"{{ t }}"', "'$TOKEN'", "<no value>", "<nil>", "null"),
     *('""', "''", '" "', "'\"\"'"),
 ]
+BYTES = random.Random(1).randbytes(128)
+HEX = BYTES[:16].hex()
+
+
+def encode(size):
+    return base64.b64encode(BYTES[:size]).decode()
+
+
+def wrap(text, width):
+    return textwrap.fill(text, width) + "\n"
+
+
+NOT_TOKENS = {
+    "wrapped": [
+        *(wrap(encode(size), width) for size in (60, 64, 96, 128) for width in (64, 76)),
+        *(wrap(BYTES[:size].hex(), 60) for size in (32, 48, 60)),
+    ],
+    "heading or a part": [
+        *(f"{heading}\n{HEX}" for heading in ("token", "RAPID_ADMIN_TOKEN", "2027-01-01", "production\n")),
+        f"{HEX}\nEOF",
+        wrap(encode(32), 40),
+        wrap(BYTES[:40].hex(), 64),
+    ],
+    "other text": [
+        *(f"{heading}\n{HEX}" for heading in ("Token:", "[admin]", "---", "=" * 32, "// rotated")),
+        f"The admin token of the production cluster\n{HEX}",
+        *(f"{name}{HEX}" for name in ("TOKEN=", "export TOKEN=", "token: ", "token = ", "Bearer ", "- ")),
+        *(f"{HEX} # old", f"{HEX} {HEX}", f'"{HEX}"', f'{{"token":"{HEX}"}}', "TOKEN=", "Admin token"),
+    ],
+    "encrypted": [
+        f"-----BEGIN AGE ENCRYPTED FILE-----\n{wrap(encode(96), 64)}-----END AGE ENCRYPTED FILE-----\n",
+        f"$ANSIBLE_VAULT;1.1;AES256\n{wrap(BYTES.hex(), 80)}",
+        f'{{\n\t"data": "ENC[AES256_GCM,data:{encode(32)},type:str]",\n\t"sops": {{}}\n}}\n',
+        base64.b64encode(b"Salted__" + BYTES[:56]).decode(),
+    ],
+}
 
 
 @pytest.fixture
@@ -67,8 +107,56 @@ def test_a_replaced_file_takes_effect_unless_it_is_unusable(file):
     with capture_logs() as logged:
         assert accepted() == ["new"]
     assert [one["event"] for one in logged] == ["admin token rejected"]
+
+
+def test_a_deleted_file_revokes_its_tokens_until_it_returns(file, monkeypatch):
+    file.write_text(HEX)
+    tokens = choose_token(None)
     file.unlink()
-    assert accepted() == ["new"]
+    with capture_logs() as logged:
+        assert [tokens.accept(given) for given in (HEX, HEX, "")] == [False] * 3
+    assert [(entry["event"], entry["consequence"]) for entry in logged] == [
+        ("admin token rejected", "no token is valid")
+    ]
+    monkeypatch.setattr(admin_token, "REREAD", 3600.0)
+    file.write_text(HEX)
+    assert tokens.accept(HEX)
+
+
+@pytest.mark.parametrize(
+    ("cause", "text"), [(cause, text) for cause, texts in NOT_TOKENS.items() for text in texts], ids=count()
+)
+@pytest.mark.parametrize("newline", ["\n", "\r\n"], ids=["lf", "crlf"])
+def test_a_file_with_anything_but_tokens_is_refused_at_the_start_and_at_a_reload(file, cause, text, newline):
+    file.write_text("previous")
+    tokens = choose_token(None)
+    file.write_text(text, newline=newline)
+    with pytest.raises(SettingsError, match=cause) as caught:
+        choose_token(None)
+    assert HEX not in str(caught.value)
+    with capture_logs() as logged:
+        assert not any(map(tokens.accept, text.split("\n")))
+        assert tokens.accept("previous")
+    assert [entry["reason"] for entry in logged] == [caught.value.problem]
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        [HEX],
+        ["a$b(c){d}<e>'f"],
+        [encode(64)],
+        [encode(16), encode(17)],
+        [BYTES[:32].hex(), HEX],
+        [HEX, encode(32), "0b7e7dee-87b6-4d0c-9c3b-2f5a8e1d6c44"],
+        [encode(64), encode(65)],
+        ["# new", encode(48), "", BYTES[:32].hex(), "  # old", HEX],
+    ],
+    ids=count(),
+)
+def test_a_file_may_hold_tokens_of_several_kinds(file, lines):
+    file.write_text("\n".join(lines), "utf-8-sig", newline="\r\n")
+    assert choose_token(None).values == [line for line in lines if line and "# " not in line]
 
 
 @pytest.mark.linux
