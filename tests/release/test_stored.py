@@ -237,5 +237,17 @@ FIGURES = {
     "0.11.0": ("0.112 (0.111 to 0.114)", "0.677", "12.5", "0.964", "31.9", "0.094", "0.096", "4,321"),
     "0.12.0": ("0.067 (0.066 to 0.069)", "0.724", "12.5", "0.823", "27.8", "305", "4,321"),
     "0.13.0": ("0.069 (0.069 to 0.069)", "0.388", "8.49", "0.836", "28.8", "313", "4,321"),
+    "0.14.0": ("0.145 (0.141 to 0.149)", "0.577", "12.1", "1.09", "47.2", "501", "4,321"),
 }
 """From the report that each release made of its own file."""
+
+
+async def test_a_voter_resumes_a_state_file_that_lists_clients(tmp_path):
+    """In 0.13.0, clients were members. This file lists two, which have ended."""
+    path = copied("state-clients.sqlite", tmp_path, "0.13.0")
+    options = {"settings": rapid.Settings.local(), "state": path}
+    async with rapid.Cluster("127.0.0.1:27393", **options) as cluster, asyncio.timeout(60):
+        first = await anext(cluster.views())
+        assert [member.endpoint for member in first.ring().members] == [cluster.endpoint]
+        alone = await cluster.wait_for(predicate=lambda view: view.size == 1)
+        assert alone.cluster_id == "28425d837265d7a6caeadedbb4a9ff63"
