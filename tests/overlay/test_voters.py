@@ -11,7 +11,7 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.amendments import with_voter
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import CLIENT, SENDER_KEY, ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 
 CLUSTER = ClusterId(b"c" * 16)
 K = 4
@@ -226,14 +226,6 @@ def test_only_voters_that_have_not_left_count_as_failed() -> None:
     voter, other = member(0), member(1, votes=False)
     removals = [removal(voter), removal(voter, left=True), removal(other)]
     assert [of(voter, other).voters_failed([one]) for one in removals] == [1, 0, 0]
-
-
-def test_clients_are_removed_with_the_last_voter_and_the_writes_stay():
-    voter = member(0)
-    clients = [replace(member(number, votes=False), metadata={SENDER_KEY: CLIENT}) for number in (1, 2)]
-    writes = (Value("a", 1, b"x"),)
-    amended = with_voter(of(voter, *clients), Cut.of([removal(voter)], writes=writes))
-    assert amended == Cut.of(map(removal, [voter, *clients]), writes=writes)
 
 
 @pytest.mark.parametrize(("revision", "applies"), [(1, True), (2, False)])

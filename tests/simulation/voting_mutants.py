@@ -84,7 +84,7 @@ def late_update_requests_count(plant: pytest.MonkeyPatch) -> None:
         real(state, request, now)
 
     plant.setattr(Membership, "on_update_request", on_update_request)
-    # as a member of 0.13.0 does; otherwise such requests are too rare
+    # otherwise such requests are too rare
     plant.setattr("rapid.protocol.update_procedure.needs_help", lambda *_: True)
 
 

@@ -1,7 +1,6 @@
 """An agent takes no keys and no lead while a member of the application could serve."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 
@@ -9,7 +8,7 @@ import rapid
 from rapid import Endpoint, Member, NodeId, View
 from rapid._tools.agent.agent_config import AgentConfig
 from rapid.overlay.member import SENDER_KEY, SICK
-from rapid.protocol.lease.offers import IDLE, Offer
+from rapid.protocol.lease.offers import IDLE
 from rapid.testing import virtual
 
 NAMES = [str(number) for number in range(50)]
@@ -42,13 +41,6 @@ def find_ports(view, **arguments):
 )
 def test_an_agent_is_chosen_only_on_request_or_as_the_last_resort(other, arguments, owners, leaders):
     assert find_ports(view_of(IDLE | {"role": "cache"}, other), **arguments) == (owners, leaders)
-
-
-def test_a_marked_member_that_offers_work_is_no_agent():
-    """0.13.0 marks a member whose shards have ended, and still elects it for its singletons."""
-    view = view_of(IDLE, {})
-    view = replace(view, offers={at: (Offer("singleton", "", 4.0),) for at in view.endpoints})
-    assert find_ports(view.offering("singleton")) == ({1, 2}, {1, 2})
 
 
 @virtual

@@ -357,7 +357,7 @@ async def test_a_difference_that_only_a_member_without_work_sees_is_reported(net
 
 @virtual
 async def test_beside_an_offer_without_a_share_all_follow_their_arguments(network):
-    """A member of 0.13.0 does so, and would otherwise disagree until a changed share is announced."""
+    """The member that states no weight does so, and would otherwise disagree with the others."""
     members = await network.start(2, app=Ledger().singleton(name="job"))
     await network.until(lambda: len(members[0].view.offers) == 2)
     view, (first, second) = members[0].view, members[0].view.endpoints

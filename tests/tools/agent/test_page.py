@@ -559,14 +559,6 @@ async def test_selected_text_outlasts_changes_around_it() -> None:
         assert (await page.evaluate("getSelection().toString()")).strip() == str(member(1).node_id)
 
 
-async def test_a_client_of_the_last_release_is_marked_in_the_view() -> None:
-    stub = Stub()
-    stub.change([member(0), member(1, metadata={"rapid.sender": "client"}, votes=False)])
-    async with shown(stub) as page:
-        await header(page, "Healthy", "1 voter; 1 client.")
-        await expect(tile(page, at(1))).to_have_text(f"{at(1)}client◇")
-
-
 async def test_the_header_names_the_rarer_problems(monkeypatch: pytest.MonkeyPatch) -> None:
     stub = Stub()
     stub.change([member(0)])

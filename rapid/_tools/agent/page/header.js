@@ -34,13 +34,13 @@ function drawHeader() {
 
 function summary() {
   const count = test => view.members.filter(test).length;
-  const [voters, clients] = [count(member => member.votes), count(member => member.client)];
+  const voters = count(member => member.votes);
   const troubles = {
     failed: view.failed.length, reported: count(member => condition(member)[0] === "reported"), sick: count(member => member.sick),
     "failed and removed": recentlyFailed().length,
   };
   return (verdict.client ? "This client follows " : "") + [
-    `${plural(size(), "member")} in view ${view.version}`, view.someVote && plural(voters, "voter"), clients && plural(clients, "client"),
+    `${plural(size(), "member")} in view ${view.version}`, view.someVote && plural(voters, "voter"),
     verdict.clients && `serves ${plural(verdict.clients, "client")}`,
     ...Object.entries(troubles).map(([word, number]) => number && `${number} ${word}`),
   ].filter(Boolean).join("; ") + ".";

@@ -3,7 +3,7 @@
 const COLOURS = 8;  // the last one stands for all values beyond the most common
 const GAP = 4;      // pixels between the squares
 const WIDEST = 30;  // characters of an address that widen a tile; longer addresses wrap
-const MARKS = { failed: "✕", reported: "!", sick: "✚", client: "◇", leader: "★", "this member": "●", observer: "O", subject: "S" };
+const MARKS = { failed: "✕", reported: "!", sick: "✚", leader: "★", "this member": "●", observer: "O", subject: "S" };
 
 const tiles = new Map();    // node id -> the element of a member
 const colours = new Map();  // key and value -> number of its colour
@@ -63,8 +63,7 @@ function relatives() {
   return related.set(index, ["selected"]);
 }
 
-const rolesOf = member => [member.endpoint === view.leader && "leader", member.endpoint === view.endpoint && "this member",
-  member.client && "client"].filter(Boolean);
+const rolesOf = member => [member.endpoint === view.leader && "leader", member.endpoint === view.endpoint && "this member"].filter(Boolean);
 
 const aboutMember = (member, except) => [
   view.someVote && member.votes && "voter",
