@@ -195,7 +195,9 @@ def _assignment(found: Definition) -> str:
     target = node.target if isinstance(node, ast.AnnAssign) else node.targets[0]
     # the value of ``self.name = ...`` is not a default
     if node.value is not None and isinstance(target, ast.Name):
-        value = found.code(node.value)
+        match node.value:
+            case ast.Call(ast.Name("_setting"), [default, *_]) | default:
+                value = found.code(default)
         # ``field(...)`` configures the dataclass, and says nothing to its user
         text += "" if value.startswith("field(") else f" = {value}"
     return text

@@ -40,6 +40,13 @@ def test_a_count_refuses_a_fraction(name):
     assert refused.value.field == name
 
 
+@pytest.mark.parametrize("name", [field.name for field in fields(Settings)])
+def test_every_setting_has_a_range(name):
+    with pytest.raises(rapid.SettingsError) as refused:
+        Settings(**{name: -5})
+    assert refused.value.field == name
+
+
 def test_the_settings_that_an_error_suggests_are_valid():
     with pytest.raises(rapid.SettingsError) as refused:
         rapid.Cluster("127.0.0.1:0", settings="lan")
