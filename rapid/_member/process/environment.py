@@ -15,6 +15,7 @@ from typing import Protocol
 lazy from asyncio import AbstractEventLoop
 
 from rapid._base.concurrency import originals
+lazy from rapid._member.process import sigterm
 lazy from rapid._member.process.loop_thread import loop_thread
 
 __all__ = ["Environment", "current", "environment"]
@@ -59,6 +60,10 @@ class Environment:
     def library_loop(self) -> LibraryLoop:
         """Return the event loop of this process's members."""
         return loop_thread()
+
+    def leave_at_sigterm(self, member: sigterm.Leaver) -> None:
+        """Have a member leave at a SIGTERM that the program does not handle."""
+        sigterm.register(member)
 
     def at(self, host: str) -> Environment:
         """Return the environment of a member that listens on this host."""
