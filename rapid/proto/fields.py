@@ -17,7 +17,7 @@ from rapid.proto import rapid_pb2 as pb
 from rapid.proto import values
 from rapid.proto.values import bounded, read_identifier
 from rapid.protocol.catch_up import CUTS_LIMIT
-from rapid.protocol.messages import JOINERS_LIMIT, EmbargoNotice, JoinStatus
+from rapid.protocol.messages import JOINERS_LIMIT, EmbargoNotice, JoinCause, JoinStatus
 
 
 class Form(NamedTuple):
@@ -66,6 +66,7 @@ BY_TYPE: dict[object, Form] = {
     ClusterId | None: _identifier_or_none(ClusterId),
     CutDigest: _identifier(CutDigest),
     JoinStatus: _enumeration(JoinStatus),
+    JoinCause: Form("uint32", read=lambda raw: JoinCause(raw) if raw in JoinCause else JoinCause.OTHER),
     AlertReason: Form("uint32", read=values.read_reason),
     Endpoint: Form("Endpoint", values.endpoint, values.read_endpoint),
     Endpoint | None: Form("Endpoint", values.endpoint, values.read_endpoint, is_optional=True),
