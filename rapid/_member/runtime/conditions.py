@@ -58,23 +58,16 @@ class Conditions:
         """Return ``found`` with these conditions added. The first one that applies sets its ``reason``."""
         if not self.confirmed and found.state is MemberState.HEALTHY:
             found = replace(found, state=MemberState.QUORUM_LOST)
-        if (
-            self.degraded
-            or self.seats
-            or self.unreachable
-            or self.tls_warnings
-            or self.is_client
-            or self.clients
-        ):
-            found = replace(
-                found,
-                client=self.is_client,
-                clients=self.clients,
-                network_degraded=self.degraded,
-                seats=self.seats,
-                unreachable=self.unreachable,
-                tls_warnings=self.tls_warnings,
-            )
+        found = replace(
+            found,
+            client=self.is_client,
+            clients=self.clients,
+            network_degraded=self.degraded,
+            seats=self.seats,
+            unreachable=self.unreachable,
+            tls_warnings=self.tls_warnings,
+            health_check_differs=self.health_check_differs,
+        )
         if self.delay and found.state in (MemberState.JOINING, MemberState.EVICTED):
             found = replace(found, reason=found.reason or str(self.delay))
         if self.missing.voters:
@@ -85,8 +78,6 @@ class Conditions:
             found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
         if sick := self.sick:
             found = replace(found, sick=sick, reason=found.reason or f"it fails its self-check: {sick}")
-        if self.health_check_differs:
-            found = replace(found, health_check_differs=self.health_check_differs)
         if (blocked := self.blocked) and found.state is MemberState.HEALTHY:
             found = replace(found, work_blocked=True, reason=found.reason or str(blocked))
         if hangs := tuple(self.hangs.values()):

@@ -5,6 +5,7 @@ lazy import json
 
 from rapid._member.runtime.member_report import encode_report
 from rapid._member.transport.status_service import Listing
+lazy from rapid._member.runtime.report_types import ListedMember
 lazy from rapid._member.runtime.watchdog import Watchdog
 lazy from rapid.views.view import View
 
@@ -26,13 +27,14 @@ def encode_pages(view: View) -> Iterator[bytes]:
     start = json.dumps(leader and str(leader.endpoint))
     rows, size = [], 0
     for number, member in enumerate(view.members, 1):
-        row = {
+        row: ListedMember = {
             "endpoint": str(member.endpoint),
             "node_id": str(member.node_id),
             "votes": member.votes,
             "metadata": dict(member.metadata),
-            **({"sick": member.sick} if member.sick else {}),
         }
+        if member.sick:
+            row["sick"] = member.sick
         rows.append(text := json.dumps(row))
         if (size := size + len(text)) >= PAGE or number == view.size:
             yield f'{{"leader": {start}, "members": [{",".join(rows)}]}}'.encode()

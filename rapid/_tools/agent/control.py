@@ -1,7 +1,6 @@
 """Carries out the queries and commands of the admin endpoint on a member."""
 
 import asyncio
-import json
 from collections import Counter
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
@@ -11,10 +10,11 @@ from rapid._base.concurrency.futures import submit
 from rapid.errors import StateError, WaitTimeout
 lazy from rapid._member.runtime.clients.run import ClientRun
 lazy from rapid._member.runtime.member_run import MemberRun
+lazy from rapid._member.runtime.report_types import Report
 lazy from rapid._member.runtime.services.survey import survey
 lazy from rapid._member.ticks.status import ScheduleStatus
 lazy from rapid._member.transport.status_request import NoStatus
-lazy from rapid._tools.agent.inquiry import ask_member
+lazy from rapid._tools.agent.inquiry import ask_member, parse_report
 lazy from rapid.cluster import Cluster
 lazy from rapid.overlay.member import Endpoint, NodeId
 lazy from rapid.views.lock_status import LockStatus
@@ -128,20 +128,20 @@ class MemberControl:
             self._next_question = loop.time() + ASKING_PAUSE
         return await _run_on_library_loop(self._ask_others(run, address), run)
 
-    async def describe(self) -> dict[str, Any] | None:
+    async def describe(self) -> Report | None:
         """Return the member's report for ``rapid status``, or that of a client's server; None without one."""
         try:
             run = self._cluster._services.require_bound()
         except StateError:
             return None
 
-        async def describe() -> dict[str, Any] | None:
+        async def describe() -> Report | None:
             if isinstance(run, ClientRun):
                 with suppress(NoStatus):  # the client itself notices a server that has failed
                     return run.server and await ask_member(run.transport, run.server, ASKING_TIMEOUT)
                 return None
             encode = run.transport.status.describe
-            return None if encode is None else dict(json.loads(encode(False)))
+            return None if encode is None else parse_report(encode(False))
 
         return await _run_on_library_loop(describe(), run) if self.status.state.is_live else None
 
@@ -168,11 +168,13 @@ class MemberControl:
                     if row["endpoint"] == str(address):
                         by = row["observer"] or report["endpoint"]
                         refusals[by] = {"by": by, "age": row["age"], "reason": row["reason"]}
-                for row in report["failures"]:
-                    known = failures.get(row["version"], {"observers": []})["observers"]
-                    if row["endpoint"] == str(address) and len(row["observers"]) > len(known):
-                        failures[row["version"]] = {
-                            key: row[key] for key in ("version", "reason", "observers")
+                for failure in report["failures"]:
+                    known = failures.get(failure["version"], {"observers": []})["observers"]
+                    if failure["endpoint"] == str(address) and len(failure["observers"]) > len(known):
+                        failures[failure["version"]] = {
+                            "version": failure["version"],
+                            "reason": failure["reason"],
+                            "observers": failure["observers"],
                         }
 
         await asyncio.gather(*map(ask, dict.fromkeys([run.endpoint, *observers, *voters])))

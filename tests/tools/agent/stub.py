@@ -5,13 +5,13 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any
+from typing import Any, get_origin, get_type_hints
 
 from rapid import Endpoint, Member, NodeId, RapidError, Removal, StateError, View, ViewChange, WorkStatus
+from rapid._member.runtime.report_types import Report
 from rapid._tools.agent.admin import Admin, Exposition, ReadPlacement
 from rapid._tools.agent.admin_access import AdminAccess
 from rapid._tools.agent.events import Events
-from rapid._tools.agent.inquiry import _SHAPE
 from rapid._tools.agent.reports import now
 from rapid._tools.agent.server import bound, serving
 from rapid._tools.agent.view_history import ViewHistory
@@ -81,9 +81,8 @@ class Stub:
     async def describe(self) -> dict[str, Any] | None:
         if (view := self.record.view) is None:
             return None
-        lists = {key for key, kind in _SHAPE.items() if isinstance(kind, list)}
         return {
-            **{key: [] if key in lists else None for key in _SHAPE},
+            **{key: [] if get_origin(kind) is list else None for key, kind in get_type_hints(Report).items()},
             **problems(self.status),
             "endpoint": str(at(0)),
             "state": self.record.state.value,

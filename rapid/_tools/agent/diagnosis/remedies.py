@@ -4,8 +4,8 @@ import re
 from collections.abc import Sequence
 
 from rapid._member.parsing import is_loopback
+from rapid._member.runtime.report_types import Report
 from rapid._tools.agent.diagnosis.facts import has_cause, name_some
-from rapid._tools.agent.inquiry import Report
 from rapid.protocol.reasons import Cause
 
 _URL = r"http://\[?(?P<host>[\w.:%-]+?)\]?:\d+/"
@@ -49,7 +49,7 @@ def advise_restart(members: Sequence[Report], seed: str) -> str:
 
     A member that restarted alone, or with its state file, would return to the old cluster.
     """
-    has_files = any(report["durable"] is not False for report in members)
+    has_files = any(report["durable"] for report in members)
     if len(members) == 1:
         steps = f"stop {name_some(members)}{', delete its state file,' * has_files} and start it"
     else:

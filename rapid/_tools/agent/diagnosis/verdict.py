@@ -4,9 +4,10 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from rapid._base.listing import list_some
+from rapid._member.runtime.report_types import Report, is_in_view
 from rapid._tools.agent.diagnosis import STUCK_AFTER, find_all
 from rapid._tools.agent.diagnosis.facts import Facts, Finding
-from rapid._tools.agent.inquiry import Answer, Report
+from rapid._tools.agent.inquiry import Answer
 from rapid.views.status import MemberState, MemberStatus
 
 type Level = Literal["good", "warning", "bad"]
@@ -79,7 +80,7 @@ def judge(status: MemberStatus, report: Report | None, lost_voters: Sequence[str
 def _find_no_majority(report: Report, lost_voters: Sequence[str]) -> Iterator[Finding]:
     """Anticipate a lost quorum, which a member declares only after ``quorum_timeout``."""
     lost = [*lost_voters, *report["seats"]]
-    if report["state"] == "healthy" and 2 * len(lost) >= report["voters"]:
+    if is_in_view(report) and report["state"] == "healthy" and 2 * len(lost) >= report["voters"]:
         text = (
             f"{report['endpoint']} cannot reach {len(lost)} of {report['voters']} voters: {list_some(lost)}."
         )
@@ -90,7 +91,7 @@ def _find_no_majority(report: Report, lost_voters: Sequence[str]) -> Iterator[Fi
 
 def _find_own(report: Report) -> list[Finding]:
     # rapid status keeps quiet about a planned restart, but the voter is missing meanwhile
-    facts = Facts([Answer(report["endpoint"], report=report | {"departures": []})])
+    facts = Facts([Answer(report["endpoint"], report={**report, "departures": []})])
     found = [one for one in find_all(facts, STUCK_AFTER) if one.is_problem or one.code in _HEADINGS]
     state = report["state"]
     codes = {"not_a_member": state} | ({"work_blocked": "several_clusters"} if report["outranked_by"] else {})

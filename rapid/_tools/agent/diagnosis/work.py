@@ -2,8 +2,10 @@
 
 from collections import defaultdict
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from rapid._base.listing import list_some
+from rapid._member.runtime.report_types import Lock, Report, Work
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
 from rapid._tools.agent.diagnosis.facts import (
     YOUNG,
@@ -15,7 +17,6 @@ from rapid._tools.agent.diagnosis.facts import (
     name_some,
 )
 from rapid._tools.agent.diagnosis.remedies import advise_lookup, advise_new_cluster
-from rapid._tools.agent.inquiry import Report
 from rapid.protocol.events import FOREIGN_CLUSTER
 from rapid.protocol.reasons import Cause
 
@@ -90,42 +91,54 @@ def find_idle_items(facts: Facts) -> Iterator[Finding]:
         yield Finding("work_fails", True, text, remedy, list_addresses(reports))
 
 
+class _Claim(NamedTuple):
+    """A lock that the member at ``endpoint`` holds or awaits."""
+
+    endpoint: str
+    lock: Lock
+
+
 def find_stuck_locks(facts: Facts, stuck_after: float) -> Iterator[Finding]:
     """Yield findings for locks that are held or awaited for too long. A long queue alone is no problem."""
-    locks: dict[tuple[str, str, str], tuple[list[Report], list[Report]]] = defaultdict(lambda: ([], []))
+    locks: dict[tuple[str | None, str, str], tuple[list[_Claim], list[_Claim]]] = defaultdict(
+        lambda: ([], [])
+    )
     claims = [
-        (side, lock | {"endpoint": report["endpoint"], "cluster_id": report["cluster_id"]})
+        (side, report, lock)
         for report in facts.reports
-        for side, key in enumerate(("locks_held", "locks_awaited"))
-        for lock in report[key]
+        for side, rows in enumerate((report["locks_held"], report["locks_awaited"]))
+        for lock in rows
     ]
-    for side, claim in sorted(claims, key=lambda item: -item[1]["seconds"]):
-        locks[claim["cluster_id"], claim["block"], claim["name"]][side].append(claim)
+    for side, report, lock in sorted(claims, key=lambda item: -item[2]["seconds"]):
+        locks[report["cluster_id"], lock["block"], lock["name"]][side].append(
+            _Claim(report["endpoint"], lock)
+        )
     for (_, block, name), (holders, waiters) in locks.items():
         text = f"The lock {name!r}" + f" of the context {block!r}" * bool(block)
         text += f" is held by {_list_claims(holders)}" if holders else " has no known holder"
         text += f"; waiting: {_list_claims(waiters)}." if waiters else "."
-        is_full = bool(waiters) and len(holders) >= waiters[0]["limit"]
-        if is_full and holders[-1]["seconds"] >= stuck_after:
-            holder = holders[0]["endpoint"]
+        is_full = bool(waiters) and len(holders) >= waiters[0].lock["limit"]
+        if is_full and holders[-1].lock["seconds"] >= stuck_after:
+            holder = holders[0].endpoint
             remedy = f"Find out why {holder} does not release it. Restarting that member frees it."
             yield Finding("stuck_lock", True, text, remedy, [holder])
-        elif holders and holders[0]["seconds"] >= stuck_after * (NOTED if waiters else 1):
+        elif holders and holders[0].lock["seconds"] >= stuck_after * (NOTED if waiters else 1):
             yield Finding("lock", False, text)
-        elif not holders and (first := waiters[0])["seconds"] >= stuck_after:
+        elif not holders and waiters[0].lock["seconds"] >= stuck_after:
+            waiter, first = waiters[0]
             remedy = f"Fix the other problems first: the grantor, {first['grantor']}, must reach all members."
             # between two holders a busy lock has none, but the head of its queue changes
-            head = f"{block} {name} {first['endpoint']} {first['since']}"
+            head = f"{block} {name} {waiter} {first['since']}"
             yield Finding("stuck_lock", True, text, remedy, (), [head])
 
 
-def _list_claims(claims: list[Report]) -> str:
-    return list_some(f"{claim['endpoint']} for {format_span(claim['seconds'])}" for claim in claims)
+def _list_claims(claims: list[_Claim]) -> str:
+    return list_some(f"{endpoint} for {format_span(lock['seconds'])}" for endpoint, lock in claims)
 
 
-def title(block: Report) -> str:
+def title(block: Work) -> str:
     """Return the display name of a context of exclusive work."""
-    name = str(block["name"])
+    name = block["name"]
     if name.startswith(LOCKS_PREFIX):
         return f"grantor of {name.removeprefix(LOCKS_PREFIX) or 'locks'}"
-    return name or str(block["kind"])
+    return name or block["kind"]
