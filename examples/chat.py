@@ -11,7 +11,7 @@ from rapid.integrations.fastapi import lifespan
 
 seeds = discovery.directory("~/.cache/chat-members")
 app = FastAPI(lifespan=lifespan(lambda: Cluster("127.0.0.1:0", seeds=seeds, cluster_name="chat")))
-app.add_middleware(ShardMiddleware, key="/rooms/{room}")
+app.add_middleware(ShardMiddleware, name="rooms", key="/rooms/{room}")
 rooms: dict[str, dict[WebSocket, Any]] = {}  # each client, with the task that serves it
 
 

@@ -88,7 +88,10 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
     # At SIGTERM the server finishes its requests. Then the shards move, the member leaves, the pool closes.
     async with create_pool(os.environ["DATABASE_URL"]) as pool:
         await pool.execute(TABLES)
-        async with cluster, rapid.shards(cluster, SHARDS, handle=handle, restore=restore) as shards:
+        async with (
+            cluster,
+            rapid.shards(cluster, SHARDS, name="invoices", handle=handle, restore=restore) as shards,
+        ):
             yield {"shards": shards}
 
 

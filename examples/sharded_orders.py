@@ -49,6 +49,7 @@ app = FastAPI(lifespan=lifespan(rapid.Cluster.from_environment))
 app.include_router(router())
 app.add_middleware(
     ShardMiddleware,
+    name="customers",
     key="/customers/{customer}",
     shards=SHARDS,
     restore=restore,

@@ -64,7 +64,7 @@ def create_app(member: Callable[[], rapid.Cluster]) -> FastAPI:
         counters[shard] = defaultdict(Counter)
 
     app = FastAPI(lifespan=lifespan(member, db=connect, reports=reports))
-    app.add_middleware(ShardMiddleware, key="/tenants/{tenant}", restore=restore)
+    app.add_middleware(ShardMiddleware, name="tenants", key="/tenants/{tenant}", restore=restore)
     app.include_router(router())
 
     @app.post("/tenants/{tenant}")

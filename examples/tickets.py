@@ -61,7 +61,7 @@ def create_app(member: Callable[[], rapid.Cluster], database: Any, prices: dict[
         locks[shard], rows[shard] = asyncio.Lock(), None
 
     app = FastAPI(lifespan=lifespan)
-    app.add_middleware(ShardMiddleware, key="/queues/{queue}", shards=4, restore=restore)
+    app.add_middleware(ShardMiddleware, name="queues", key="/queues/{queue}", shards=4, restore=restore)
 
     @app.post("/queues/{queue}")
     async def buy(queue: str, buyer: str, request: Request) -> str:

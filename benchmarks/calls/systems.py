@@ -37,7 +37,10 @@ async def serve_rapid() -> AsyncIterator[str]:
     async def echo(shard: int, payload: bytes, token: rapid.FencingToken) -> bytes:
         return payload
 
-    async with rapid.Cluster("127.0.0.1:0") as cluster, rapid.shards(cluster, range(1), handle=echo):
+    async with (
+        rapid.Cluster("127.0.0.1:0") as cluster,
+        rapid.shards(cluster, range(1), name="echo", handle=echo),
+    ):
         yield str(cluster.endpoint)
 
 
@@ -48,6 +51,6 @@ async def call_rapid(address: str) -> AsyncIterator[Call]:
     # a block without functions owns nothing, so every call crosses to the other process
     async with (
         rapid.Cluster("127.0.0.1:0", seeds=[address]) as cluster,
-        rapid.shards(cluster, range(1)) as block,
+        rapid.shards(cluster, range(1), name="echo") as block,
     ):
         yield partial(block.call, 0)

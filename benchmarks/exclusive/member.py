@@ -72,7 +72,7 @@ async def run(options: argparse.Namespace) -> None:
         cluster.subscribe(tell)
         if options.shards:
             names = [f"shard{number}" for number in range(options.shards)]
-            await stack.enter_async_context(rapid.shards(cluster, names, work))
+            await stack.enter_async_context(rapid.shards(cluster, names, work, name=""))
         await stack.enter_async_context(
             rapid.singleton(cluster, lead, where=eligible, name=JOB, exclusive=not options.plain)
         )

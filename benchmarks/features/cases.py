@@ -117,7 +117,6 @@ async def views(scene: Scene, size: int) -> None:
 
     await scene.repeat("update until all have the view, each member", update, size)
     view = first.view
-    await scene.repeat("is_leader", first.is_leader)
     await scene.repeat("build a ring", lambda: rapid.HashRing(view.members))
     await scene.repeat("a key's owner", lambda: view.ring().owner("user:42"))
 
@@ -176,14 +175,14 @@ async def shards(scene: Scene, size: int) -> None:
         "restore": lambda _, state: restored.append(state),
     }
     options = {name: scene.adapt(handler) for name, handler in handlers.items()}
-    job = await scene.enter(scene.api.singleton(there, exclusive=True, handle=scene.adapt(echo)))
+    job = await scene.enter(scene.api.singleton(there, name="", exclusive=True, handle=scene.adapt(echo)))
     await finish(job.call(b"", timeout=60))  # waits for the first lease
-    job = await scene.enter(scene.api.singleton(here, exclusive=True))
+    job = await scene.enter(scene.api.singleton(here, name="", exclusive=True))
     await scene.repeat("call a singleton", lambda: job.call(b"request"))
-    block = await scene.enter(scene.api.shards(here, size, **options))
+    block = await scene.enter(scene.api.shards(here, size, name="", **options))
     await scene.until(lambda: len(restored) == size)
     scene.lap("start, each shard", size)
-    other = await scene.enter(scene.api.shards(there, size, **options))
+    other = await scene.enter(scene.api.shards(there, size, name="", **options))
     await scene.until(lambda: other.running and len(block.running) + len(other.running) == size)
     scene.lap("hand-off, each shard", len(other.running))
     assert None not in restored[size:], "a state was lost"
@@ -293,7 +292,7 @@ async def integrations(scene: Scene, size: int) -> None:
 
     async def serve(member: rapid.Cluster) -> tuple[Starlette, dict[str, Any]]:
         app = Starlette(routes=[Route("/{user}", Response())])
-        app.add_middleware(ShardMiddleware, key="/{user}", timeout=60)
+        app.add_middleware(ShardMiddleware, name="http", key="/{user}", timeout=60)
         state, inbox, outbox = {"rapid_cluster": member}, asyncio.Queue[Any](), asyncio.Queue[Any]()
         inbox.put_nowait({"type": "lifespan.startup"})
         lifespan = app({"type": "lifespan", "state": state}, inbox.get, outbox.put)

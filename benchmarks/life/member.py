@@ -81,7 +81,7 @@ def prepare_rapid(setup: Setup) -> Program:
         async with cluster, AsyncExitStack() as stack:
             cluster.subscribe(show)
             if setup.shards:
-                await stack.enter_async_context(shards(cluster, setup.shards, work))
+                await stack.enter_async_context(shards(cluster, setup.shards, work, name=""))
             elif setup.workload == "messages":
                 await stack.enter_async_context(messages(cluster, "life", lambda sender, payload: None))
             await _serve(lambda: cluster.update(metadata=UPDATE, timeout=None), context)

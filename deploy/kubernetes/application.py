@@ -46,7 +46,7 @@ async def lifespan(app: Starlette) -> AsyncIterator[None]:
     async with AsyncExitStack() as stack:
         async with abort_on_signal():
             await stack.enter_async_context(cluster)
-        await stack.enter_async_context(rapid.shards(cluster, SHARDS, work))
+        await stack.enter_async_context(rapid.shards(cluster, SHARDS, work, name="orders"))
         yield
 
 

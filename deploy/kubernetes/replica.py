@@ -44,7 +44,7 @@ async def main() -> None:
     cluster = rapid.Cluster.from_environment(listen=rapid.Endpoint(host, PORT))
     cluster.subscribe(log_change)
     probes = await asyncio.start_server(answer_probe, host, 8000)
-    async with probes, cluster, rapid.shards(cluster, SHARDS, work):
+    async with probes, cluster, rapid.shards(cluster, SHARDS, work, name="orders"):
         await asyncio.Event().wait()  # at SIGTERM the member leaves, and the process ends
 
 

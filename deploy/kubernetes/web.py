@@ -53,7 +53,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, rapid.Cluster]]:
     async with AsyncExitStack() as stack:
         async with abort_on_signal():
             cluster = await stack.enter_async_context(await create_member())
-        await stack.enter_async_context(rapid.shards(cluster, SHARDS, work))
+        await stack.enter_async_context(rapid.shards(cluster, SHARDS, work, name="orders"))
         yield {KEY: cluster}
 
 

@@ -15,7 +15,7 @@ async def follow(
     cut off may go on for a while; the servers take nothing of it once they know a higher term.
     """
     async with rapid.singleton(
-        cluster, lambda token: server.serialise(token.version), role="store", exclusive=False
+        cluster, lambda token: server.serialise(token.version), name="store", role="store", exclusive=False
     ):
         async for change in cluster.changes():
             match change:

@@ -21,7 +21,7 @@ async def working(
         async with (
             # no exclusive work: the database refuses what an earlier leader writes, and all wait for the plan
             rapid.singleton(cluster, Placing(cluster, policy, say), name="placement"),
-            rapid.shards(cluster, Placed[str](path, "shards"), work) as shards,
+            rapid.shards(cluster, Placed[str](path, "shards"), work, name="placed") as shards,
         ):
             yield shards
 

@@ -102,12 +102,12 @@ def test_a_running_member_refuses_arguments_that_are_not_valid() -> None:
             (lambda: member.wait_for("3"), "size: '3'"),
             (lambda: member.wait_for(1, timeout="1x"), "timeout: '1x': expected a number"),
             (lambda: member.wait_for(predicate=5), "predicate: 5"),
-            (lambda: member.is_leader(role=5), "role: 5"),
+            (lambda: member.view.leader(role=5), "role: 5"),
             (lambda: member.subscribe(5), "callback: 5"),
             (lambda: member.ring_changes("key"), "keys: 'key'"),
             (lambda: member.ring_changes(["key"], ring=RING), "ring: HashRing("),
             (lambda: next(member.ring_changes(["key"], ring=lambda view: view)), "ring: View("),
-            (lambda: rapid.singleton(member, cast("Any", print)), "cluster: Cluster("),
+            (lambda: rapid.singleton(member, cast("Any", print), name=""), "cluster: Cluster("),
         ]
         for call, message in calls:
             refuses(call, rapid.SettingsError, message)

@@ -52,7 +52,7 @@ WATCH = ("joined", "removed", "updated", "batch")
 
 
 def work(block, field, *arguments, **options):
-    return field, lambda member, f: block(member, *arguments, **options, **{"run": fine, field: f})
+    return field, lambda member, f: block(member, *arguments, name="a", **options, **{"run": fine, field: f})
 
 
 PLAIN = [
@@ -60,11 +60,10 @@ PLAIN = [
     ("callback", lambda member, f: member.subscribe(f)),
     ("where", lambda member, f: member.view.leader(where=f)),
     ("where", lambda member, f: member.view.ring(where=f)),
-    ("where", lambda member, f: member.is_leader(where=f)),
-    ("where", lambda member, f: blocking.singleton(member, fine, where=f)),
+    ("where", lambda member, f: blocking.singleton(member, fine, name="", where=f)),
     ("where", lambda member, f: blocking.schedule(member, fine, every=1, name="a", where=f)),
     ("ring", lambda member, f: member.ring_changes([1], ring=f)),
-    ("ring", lambda member, f: blocking.shards(member, 1, fine, ring=f)),
+    ("ring", lambda member, f: blocking.shards(member, 1, fine, name="", ring=f)),
     ("job", lambda member, f: blocking.schedule(member, f, every=1, name="a")),
     ("handle", lambda member, f: blocking.messages(member, "a", f)),
     ("missed", lambda member, f: blocking.messages(member, "a", fine, missed=f)),
@@ -76,7 +75,7 @@ AWAITED = [
     ("health_check", lambda member, f: Cluster(LISTEN, health_check=f)),
     ("self_check", lambda member, f: Cluster(LISTEN, self_check=f)),
     ("callback", lambda member, f: member.subscribe(f)),
-    ("names", lambda member, f: rapid.shards(member, f, fine)),
+    ("names", lambda member, f: rapid.shards(member, f, fine, name="")),
     ("job", lambda member, f: rapid.schedule(member, f, every=1, name="a")),
     ("handle", lambda member, f: rapid.messages(member, "a", f)),
     *((field, lambda member, f, field=field: member.watch(**{field: f})) for field in WATCH),
@@ -100,7 +99,9 @@ def test_a_slip_in_a_plain_function_is_refused_at_once():
             assert_refused("keys", member.ring_changes, function)
         for field, call in (PLAIN[0], PLAIN[2]):
             assert_refused(field, call, member, lambda _: is_async())
-        assert_refused("run", blocking.singleton, member, lambda token: None)  # it forgets stop
+        assert_refused(
+            "run", functools.partial(blocking.singleton, name="a"), member, lambda token: None
+        )  # it forgets stop
         assert_refused("joined", member.watch)
         member.subscribe(lambda change: is_async())
         wait_until(lambda: member.stats["callbacks_failed"])
@@ -120,7 +121,7 @@ def test_a_slip_in_a_function_for_an_integration_is_refused_at_once():
 
     for function in (is_async, takes_five):
         assert_refused("make", fastapi.lifespan, function)
-        assert_refused("key", lambda f: asgi.ShardMiddleware(is_async, key=f), function)
+        assert_refused("key", lambda f: asgi.ShardMiddleware(is_async, name="http", key=f), function)
 
 
 def test_an_annotation_may_name_what_only_type_checkers_import():
@@ -143,7 +144,7 @@ async def test_a_plain_function_serves_where_an_async_one_would(network):
     first = await network.add(health_check=lambda member: True)
     second = await network.add(seeds=lambda: [first.endpoint], health_check=lambda member: True)
     async with rapid.shards(
-        second, lambda view: {"a": second.endpoint}, lambda *_: asyncio.Event().wait()
+        second, lambda view: {"a": second.endpoint}, lambda *_: asyncio.Event().wait(), name=""
     ) as block:
         await network.until(lambda: block.running == ("a",))
     assert first.stats["health_checks_passed"]

@@ -249,19 +249,19 @@ async def witness(network, member, make):
 
 @register(PLACES)
 async def placement(network, member, make):
-    async with rapid.shards(member, make({}), lambda *_: returns()):
+    async with rapid.shards(member, make({}), lambda *_: returns(), name=""):
         await keep_updating(member)
 
 
 @register(PLACES)
 async def singleton(network, member, make):
-    async with rapid.singleton(member, make(OSError), retry=0.01):
+    async with rapid.singleton(member, make(OSError), name="", retry=0.01):
         await asyncio.Future()
 
 
 @register(PLACES)
 async def shard_handler(network, member, make):
-    async with rapid.shards(member, 1, handle=make(b"")) as block:
+    async with rapid.shards(member, 1, name="", handle=make(b"")) as block:
         await keep_calling(member, lambda: block.call(0, b""))
 
 
@@ -342,7 +342,7 @@ BLOCKING_PLACES |= {
     "predicate": lambda stack, member, f: member.wait_for(predicate=f),
     "where": lambda stack, member, f: member.view.leader(where=f),
     "handle": lambda stack, member, f: stack.enter_context(blocking.messages(member, "a", f)).publish(b""),
-    "run": lambda stack, member, f: stack.enter_context(blocking.singleton(member, f)),
+    "run": lambda stack, member, f: stack.enter_context(blocking.singleton(member, f, name="")),
     "self_check": lambda stack, member, f: stack.enter_context(blocking.Cluster("127.0.0.1:0", self_check=f)),
 }
 

@@ -77,7 +77,7 @@ async def test_the_task_of_a_handler_outlives_the_work_that_has_logged(monkeypat
     async with (
         Network() as network,
         rapid.Cluster(network.address(), bootstrap_expect=1, settings=rapid.Settings.local()) as cluster,
-        rapid.singleton(cluster, work),
+        rapid.singleton(cluster, work, name=""),
     ):
         await has_begun.wait()
     may_end.set()

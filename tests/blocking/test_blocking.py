@@ -151,7 +151,7 @@ def test_a_member_knows_itself_and_what_it_owns() -> None:
     with member() as a:
         assert a.status.view == a.view
         assert a.me == a.view.members[0]
-        assert a.is_leader()
+        assert a.view.leader() == a.me
         moves = a.ring_changes(["a", "b"])
         assert next(moves).gained == ("a", "b")
         with member(a):

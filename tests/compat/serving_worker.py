@@ -108,7 +108,7 @@ async def use_websockets(cluster, ending):
         while (message := await receive())["type"] == "websocket.receive":
             await send(message | {"type": "websocket.send"})
 
-    sharded = ShardMiddleware(app, key="/rooms/{room}", shards=6, even=True, redirect=False)
+    sharded = ShardMiddleware(app, name="http", key="/rooms/{room}", shards=6, even=True, redirect=False)
     lifespan = Connection(sharded, {"type": "lifespan", "state": (state := {})})
     assert (await lifespan.exchange({"type": "lifespan.startup"}))["type"].endswith("complete")
     await asyncio.gather(*(visit(sharded, state, room, ending) for room in ROOMS))

@@ -62,7 +62,7 @@ class Service:
         async def serve():
             rules = {"database": database, "policy": POLICY, "columns": {"capacity": 0}, "deadline": 30}
             async with placed_shards(
-                cluster, run, handle=handle, save=save, restore=restore, **rules
+                cluster, run, handle=handle, save=save, restore=restore, **{"name": "", **rules}
             ) as block:
                 self.blocks[cluster] = block
                 await stop.wait()
@@ -183,7 +183,7 @@ async def test_mistakes_are_raised_on_entering(service, path):
         ({"columns": {"size": 1}}, DataError, "'size'"),
     ]:
         with pytest.raises(error, match=text):
-            async with placed_shards(cluster, **{"database": path, "policy": POLICY, **options}):
+            async with placed_shards(cluster, name="", **{"database": path, "policy": POLICY, **options}):
                 pass
 
 

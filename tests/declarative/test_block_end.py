@@ -45,7 +45,7 @@ async def test_the_block_ends_after_a_running_place(db, cluster, exclusive):
             # by then a block that does not wait has ended
             asyncio.get_running_loop().call_later(0.5, may_go_on.set)
 
-    async with rapid.singleton(cluster, place, exclusive=exclusive):
+    async with rapid.singleton(cluster, place, name="", exclusive=exclusive):
         await asyncio.to_thread(began.wait, 30)
     ended_early = not may_go_on.is_set()
     await asyncio.get_running_loop().shutdown_default_executor()
@@ -59,7 +59,7 @@ async def test_a_thread_that_starts_after_the_block_does_not_touch_the_database(
     async def run(token):
         started.put_nowait((contextvars.copy_context(), token))
 
-    async with rapid.singleton(cluster, run):
+    async with rapid.singleton(cluster, run, name=""):
         context, token = await started.get()
     statements = []
     db.set_trace_callback(statements.append)

@@ -124,7 +124,7 @@ def test_the_router(other: blocking.Cluster) -> None:
             leader = view.leader(role=query.get("role"), name=query.get("name", ""))
             assert leader is not None
             assert found["leader"]["node_id"] == str(leader.node_id)
-            assert found["me"] == (leader.endpoint != other.endpoint)
+            assert "me" not in found
         missing = client.get("/cluster/leader", params={"role": "none"})
         assert (missing.status_code, "'none'" in missing.json()["detail"]) == (404, True)
         for question in ("livez", "readyz"):
@@ -306,7 +306,7 @@ def test_the_members_say_who_is_sick(other):
 async def test_a_handler_gets_its_shard(network):
     def create_app(member):
         app = FastAPI(lifespan=lifespan(member))
-        app.add_middleware(ShardMiddleware, key="/keys/{key}", shards=["only"])
+        app.add_middleware(ShardMiddleware, name="http", key="/keys/{key}", shards=["only"])
 
         @app.get("/{kind}/{key}")
         async def read(shard: CurrentShard[str]) -> str:

@@ -73,7 +73,7 @@ async def test_one_that_is_leaving_is_not_ready() -> None:
         finally:
             await go.wait()
 
-    async with cluster_of(1) as (cluster,), rapid.singleton(cluster, slow_to_end, exclusive=False):
+    async with cluster_of(1) as (cluster,), rapid.singleton(cluster, slow_to_end, name="", exclusive=False):
         await begun.wait()
         leaving = asyncio.create_task(cluster.leave())
         await until(lambda: ready(cluster)[1]["state"] == "leaving")

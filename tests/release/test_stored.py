@@ -96,7 +96,7 @@ async def test_a_voter_resumes_the_schedule_and_the_plan_in_its_state_file(relea
     async with (
         rapid.Cluster(address, settings=rapid.Settings.local(), state=path) as cluster,
         # without a database, only the stored plan can name the shards
-        placed_shards(cluster, work),
+        placed_shards(cluster, work, name=""),
         rapid.schedule(cluster, report, name="report", every=PERIOD, max_lateness=PERIOD),
         asyncio.timeout(60),
     ):

@@ -5,7 +5,23 @@ import re
 from scripts.releases import LAST
 from scripts.uv import ROOT
 
-EDITS: list[tuple[str, str, str]] = []
+_UNNAMED = [
+    "singleton(cluster, report",
+    "singleton(cluster, place",
+    "singleton(cluster, job",
+    "singleton(member, job",
+    "singleton(stack.enter_context(cluster), job",
+    "shards(cluster, SHARDS, consume",
+    "shards(cluster, shards, run",
+    "shards(cluster, 8, handle_orders, drain=finish",
+    'shards(cluster, ["eu", "us", "asia"], partial(count, db)',
+    'shards(cluster, Placed(path, "shards"), work',
+    'shards(cluster, work, database="shards.sqlite", policy=POLICY',
+]
+EDITS: list[tuple[str, str, str]] = [
+    *(('Pass `name=""`', f"{call})", f'{call}, name="")') for call in _UNNAMED),
+    ('pass `name="http"`', "add_middleware(ShardMiddleware,", 'add_middleware(ShardMiddleware, name="http",'),
+]
 """For each step that changes the last manual's code: words of the step, the old text and the new text."""
 
 

@@ -63,7 +63,7 @@ async def collect_live_values():
         before = first.view
         await stack.enter_async_context(rapid.Cluster("127.0.0.1:0", seeds=[first.endpoint], **options))
         await first.wait_for(size=2)
-        await stack.enter_async_context(rapid.shards(first, KEYS, lambda *_: asyncio.Event().wait()))
+        await stack.enter_async_context(rapid.shards(first, KEYS, lambda *_: asyncio.Event().wait(), name=""))
         found, ticked = {}, asyncio.Event()
 
         async def tick(*_):

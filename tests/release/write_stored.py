@@ -173,7 +173,9 @@ async def write_work(folder):
         cluster = rapid.Cluster(WORK_ADDRESS, settings=rapid.Settings.local(), state=f"{scratch}/state")
         async with (
             cluster,
-            placed_shards(cluster, lambda *_: asyncio.Event().wait(), deadline=30, **rules) as block,
+            placed_shards(
+                cluster, lambda *_: asyncio.Event().wait(), deadline=30, **{"name": "", **rules}
+            ) as block,
         ):
             while len(block.running) < 4:  # noqa: ASYNC110 (no event tells of it)
                 await asyncio.sleep(0.05)
@@ -247,7 +249,11 @@ async def write_evidence(folder):
         cluster = rapid.Cluster(
             "127.0.0.1:0", seeds=rapid.discovery.directory(scratch), cluster_name="orders"
         )
-        async with cluster, rapid.singleton(cluster, work, exclusive=True), AsyncExitStack() as stack:
+        async with (
+            cluster,
+            rapid.singleton(cluster, work, name="", exclusive=True),
+            AsyncExitStack() as stack,
+        ):
             await claim(stack, cluster, "http", ["shop /carts/{}"])
             await asyncio.wait_for(has_read.wait(), 30)
             shutil.copytree(scratch, folder / "evidence")

@@ -77,7 +77,7 @@ def test_an_error_that_is_handled_late_does_not_fail_the_run() -> None:
 
 
 async def _call(cluster):
-    async with rapid.shards(cluster, 1, handle=fail) as block:
+    async with rapid.shards(cluster, 1, name="", handle=fail) as block:
         with suppress(rapid.HandlerError):
             await block.call(0, b"")
 
@@ -96,8 +96,8 @@ async def _enter(block):
 @pytest.mark.parametrize(
     "use",
     [
-        lambda cluster: _enter(rapid.singleton(cluster, fail)),
-        lambda cluster: _enter(rapid.shards(cluster, 2, fail)),
+        lambda cluster: _enter(rapid.singleton(cluster, fail, name="")),
+        lambda cluster: _enter(rapid.shards(cluster, 2, fail, name="")),
         lambda cluster: _enter(rapid.schedule(cluster, fail, name="fail", every=2)),
         _call,
         _publish,

@@ -116,7 +116,7 @@ async def test_calls_survive_some_loss_and_total_loss_gets_a_member_evicted(netw
     async def handle(shard, payload, token):
         return payload
 
-    async with rapid.shards(a, 1, handle=handle), rapid.shards(b, 1) as block:
+    async with rapid.shards(a, 1, name="", handle=handle), rapid.shards(b, 1, name="") as block:
         with network.link(loss=0.05):
             for size in 20 * [10, 200_000]:
                 assert len(await block.call(0, bytes(size))) == size
@@ -177,7 +177,9 @@ async def test_a_stop_hands_the_state_off_and_leaves(network, way) -> None:
         restored.append(state)
 
     async def app(cluster):
-        async with rapid.shards(cluster, 9, lambda *_: asyncio.Event().wait(), save=save, restore=restore):
+        async with rapid.shards(
+            cluster, 9, lambda *_: asyncio.Event().wait(), name="", save=save, restore=restore
+        ):
             await asyncio.Event().wait()
 
     async def main(address):

@@ -39,7 +39,7 @@ async def test_shards_move_to_the_majority_and_back_without_overlap(
 
     async with AsyncExitStack() as blocks:
         for cluster in (a, b, c):
-            await blocks.enter_async_context(rapid.shards(cluster, range(64), partial(run, cluster)))
+            await blocks.enter_async_context(rapid.shards(cluster, range(64), partial(run, cluster), name=""))
         await rapid_network.until(lambda: run_on(a, b, c))
         rapid_network.partition(a)
         await rapid_network.until(lambda: run_on(b, c))

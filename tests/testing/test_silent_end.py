@@ -49,7 +49,7 @@ def test_task_groups_in_and_around_work_leave_no_ignored_exception(monkeypatch, 
     ignored = []
 
     async def serve(cluster):
-        async with rapid.shards(cluster, 2, work), rapid.singleton(cluster, work):
+        async with rapid.shards(cluster, 2, work, name=""), rapid.singleton(cluster, work, name=""):
             await body()
 
     async def program(address):

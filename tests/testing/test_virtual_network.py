@@ -34,7 +34,7 @@ async def test_a_job_fails_over_and_a_killed_one_does_not_clean_up(network) -> N
             finally:
                 steps.append(("ended", cluster))
 
-        async with rapid.singleton(cluster, job):
+        async with rapid.singleton(cluster, job, name=""):
             await asyncio.Event().wait()
 
     await network.start(3, app=app)
@@ -56,7 +56,7 @@ async def test_a_block_that_the_test_enters_dies_with_its_member(network) -> Non
     async with AsyncExitStack() as blocks:
         for member in members:
             job = lambda token, member=member: tick(network, times[member])  # noqa: E731 - binds the member
-            await blocks.enter_async_context(rapid.singleton(member, job))
+            await blocks.enter_async_context(rapid.singleton(member, job, name=""))
         await asyncio.sleep(10)
         first = max(members, key=lambda member: times[member][-1:])
         await network.crash(first)
@@ -73,7 +73,7 @@ async def test_the_blocks_of_a_crashed_member_run_nothing_and_fail_their_calls(n
     async def handle(shard, payload, token):
         return await asyncio.sleep(float(payload), b"")
 
-    async with rapid.shards(a, 1, handle=handle) as owner, rapid.shards(b, 1) as caller:
+    async with rapid.shards(a, 1, name="", handle=handle) as owner, rapid.shards(b, 1, name="") as caller:
         await caller.call(0, b"0")
         call = asyncio.create_task(caller.call(0, b"5", timeout=None))
         await asyncio.sleep(1)
@@ -109,7 +109,7 @@ async def test_a_task_that_work_spawns_elsewhere_is_not_under_its_lease(network)
         spawned.append(network.spawn(network.address(), asyncio.sleep(30, "done")))
         await asyncio.Event().wait()
 
-    async with rapid.singleton(a, job):
+    async with rapid.singleton(a, job, name=""):
         await network.until(lambda: spawned)
         network.block(a, 10)
         assert await spawned[0] == "done"
@@ -194,7 +194,7 @@ async def test_a_one_way_cut_lets_the_other_direction_through(network) -> None:
         received.append(payload)
         return b""
 
-    async with rapid.shards(a, 1, handle=handle), rapid.shards(b, 1) as block:
+    async with rapid.shards(a, 1, name="", handle=handle), rapid.shards(b, 1, name="") as block:
         await block.call(0, b"first")
         network.cut(a, b)
         with pytest.raises(rapid.OutcomeUnknown):
@@ -220,7 +220,7 @@ async def test_latency_bandwidth_and_the_window_bound_a_response(network, link, 
     async def handle(shard, payload, token):
         return bytes(int(payload))
 
-    async with rapid.shards(a, 1, handle=handle), rapid.shards(b, 1) as block:
+    async with rapid.shards(a, 1, name="", handle=handle), rapid.shards(b, 1, name="") as block:
         await block.call(0, b"0")
         began = network.now
         assert len(await block.call(0, b"%d" % size)) == size
@@ -236,7 +236,7 @@ async def test_a_large_response_on_a_slow_link_does_not_hold_up_other_connection
     async def handle(shard, payload, token):
         return bytes(int(payload))
 
-    async with rapid.shards(a, 1, handle=handle), rapid.shards(b, 1) as block:
+    async with rapid.shards(a, 1, name="", handle=handle), rapid.shards(b, 1, name="") as block:
         await block.call(0, b"0")
         large = asyncio.create_task(block.call(0, b"4000000"))
         for number in range(3):

@@ -53,7 +53,7 @@ async def test_an_application_keeps_its_keys_after_its_exclusive_work_has_ended(
 
     network.launch(run_agent, seed)
     first, second = [await network.add(seeds=[seed], bootstrap_expect=1) for _ in range(2)]
-    async with rapid.singleton(first, lambda token: asyncio.Event().wait()) as block:
+    async with rapid.singleton(first, lambda token: asyncio.Event().wait(), name="") as block:
         await network.until(lambda: block.token)
     await network.until(lambda: not first.view.offers.get(first.endpoint))
     assert first.view.size == 3

@@ -266,7 +266,7 @@ async def test_a_pause_right_after_the_cancellation_is_no_overrun(network):
             finally:
                 asyncio.get_running_loop().call_soon(network.suspend, member)
 
-    async with rapid.singleton(member, run):
+    async with rapid.singleton(member, run, name=""):
         await network.until(lambda: began)
         asyncio.get_running_loop().call_later(10, network.resume, member)
     assert not member.stats["exclusive_overruns"]

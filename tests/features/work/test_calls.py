@@ -86,7 +86,7 @@ async def test_the_lease_inside_a_handler_belongs_to_its_own_cluster(lab):
     async def handle(payload, token):
         return bytes([mine.lease.valid, mine.lease.token == token, other.lease.valid])
 
-    single = await lab.enter(rapid.singleton(mine, handle=handle))
+    single = await lab.enter(rapid.singleton(mine, name="", handle=handle))
     assert await single.call(b"", timeout=30) == bytes([True, True, False])
 
 
@@ -102,7 +102,7 @@ def test_a_blocking_singleton_takes_calls_and_hands_off_its_state():
         def restore(saved):
             state[:] = [saved or b""]
 
-        return blocking.singleton(cluster, handle=handle, save=state.pop, restore=restore)
+        return blocking.singleton(cluster, name="", handle=handle, save=state.pop, restore=restore)
 
     settings = replace(SETTINGS, lease=4.0)  # in real time, a busy machine would cost a shorter one
     with (
@@ -129,8 +129,8 @@ async def test_a_large_payload_arrives_unchanged_as_bytes(lab, size):
         assert type(payload) is bytes
         return payload
 
-    owner = await lab.enter(rapid.singleton(await lab.network.add(), handle=echo))
-    caller = await lab.enter(rapid.singleton(await lab.network.add()))
+    owner = await lab.enter(rapid.singleton(await lab.network.add(), name="", handle=echo))
+    caller = await lab.enter(rapid.singleton(await lab.network.add(), name=""))
     payload = lab.network.random.randbytes(size)
     for block in (owner, caller):
         response = await block.call(payload)

@@ -29,12 +29,12 @@ EAGER = [False, True]
 
 
 async def as_shard(member, body, **options):
-    async with rapid.shards(member, 1, lambda *_: body(), **options):
+    async with rapid.shards(member, 1, lambda *_: body(), **{"name": "", **options}):
         await forever()
 
 
 async def as_singleton(member, body, **options):
-    async with rapid.singleton(member, lambda _: body(), **options):
+    async with rapid.singleton(member, lambda _: body(), **{"name": "", **options}):
         await forever()
 
 
@@ -44,7 +44,7 @@ async def as_tick(member, body, **options):
 
 
 async def as_handler(member, body, **options):
-    async with rapid.shards(member, 1, handle=lambda *_: body(), **options) as block:
+    async with rapid.shards(member, 1, handle=lambda *_: body(), **{"name": "", **options}) as block:
         while True:
             with suppress(rapid.CallError):
                 await block.call(0, b"")
@@ -301,7 +301,7 @@ def test_a_handler_that_finishes_without_its_lease_gives_no_response():
     async def main(network):
         nonlocal member
         member = await network.add()
-        async with rapid.shards(member, 1, handle=handle) as block:
+        async with rapid.shards(member, 1, name="", handle=handle) as block:
             asyncio.get_running_loop().call_later(15, network.resume, member)
             with pytest.raises(rapid.OutcomeUnknown):
                 await block.call(0, b"", timeout=60)
@@ -324,7 +324,7 @@ async def test_a_pause_just_after_a_handler_has_finished_is_no_overrun(network):
         return b"done"
 
     member = await network.add()
-    async with rapid.shards(member, 1, run, handle=handle) as block:
+    async with rapid.shards(member, 1, run, name="", handle=handle) as block:
         asyncio.get_running_loop().call_later(30, network.resume, member)
         assert await block.call(0, b"", timeout=60) == b"done"
         await network.until(lambda: len(runs) == 2, timeout=60)
@@ -345,7 +345,7 @@ async def test_work_that_swallows_a_lapse_makes_way_for_its_restart(network):
             await forever()
 
     member, *_ = await network.start(3, settings=rapid.Settings.lan(lease=20.0))
-    async with rapid.shards(member, 1, run):
+    async with rapid.shards(member, 1, run, name=""):
         await network.until(lambda: runs)
         (term,) = services_of(member).lease.blocks[0].running()
         term.lapse()  # as at the margin of a lease whose renewal is on its way
@@ -359,7 +359,7 @@ async def test_a_swallowed_cancellation_delays_a_hand_off_by_one_lease_at_most(n
         return b""
 
     member, _ = await network.start(2)
-    async with rapid.shards(member, 1, lambda *_: swallows_once(list), save=save) as block:
+    async with rapid.shards(member, 1, lambda *_: swallows_once(list), name="", save=save) as block:
         await network.until(lambda: block.running)
         began = network.now
     assert network.now - began < 2 * network.settings.lease
@@ -693,9 +693,9 @@ async def test_cancel_tasks_ends_a_sleeping_task_before_a_planned_move(network, 
 
     options = {"cancel_tasks": True, "save": save if has_state else None}
     first, second = await network.start(2)
-    async with rapid.shards(first, 1, run, **options):
+    async with rapid.shards(first, 1, run, **{"name": "", **options}):
         await network.until(lambda: events)
-        async with rapid.shards(second, 1, run, **options):
+        async with rapid.shards(second, 1, run, **{"name": "", **options}):
             await network.until(lambda: len(first.view.offers) == 2)
             await first.leave()
             await network.until(lambda: len(events) == 3)
@@ -730,7 +730,7 @@ async def test_a_task_of_the_process_survives_although_it_has_ignored_a_cancella
         await forever()
 
     member = await network.add()
-    async with rapid.shards(member, 1, run, cancel_tasks=False):
+    async with rapid.shards(member, 1, run, name="", cancel_tasks=False):
         await network.until(lambda: tasks)
         await asyncio.sleep(1)
         network.suspend(member)
@@ -781,7 +781,7 @@ async def test_cancel_tasks_ends_the_tasks_of_sockets_and_threads(starter):
 
     async with rapid.testing.Network() as network:
         (member,) = await network.start(1)
-        async with rapid.singleton(member, lambda _: starter(serve)):
+        async with rapid.singleton(member, lambda _: starter(serve), name=""):
             await until(lambda: events)
         assert events == ["began", "cancelled"]
 
@@ -854,7 +854,7 @@ async def test_a_step_that_outlasts_the_lease_is_an_overrun(caplog):
     async with rapid.testing.Network() as network:
         member, *_ = await network.start(3)
         with caplog.at_level(logging.ERROR):
-            async with rapid.shards(member, 1, run):
+            async with rapid.shards(member, 1, run, name=""):
                 await until(lambda: member.stats["exclusive_overruns"])
                 network.heal()
     assert member.stats["exclusive_overruns"] == 1
@@ -876,7 +876,7 @@ async def test_an_interpreter_that_cannot_be_guarded_is_refused(network, broken,
         with pytest.raises(rapid.StateError, match="cannot be guarded"):
             await locks.hold("x").__aenter__()
     with pytest.raises(rapid.StateError, match="cannot be guarded"):
-        await rapid.shards(member, 1, forever).__aenter__()
+        await rapid.shards(member, 1, forever, name="").__aenter__()
 
 
 async def test_an_anyio_with_other_internals_is_reported(monkeypatch, caplog):
@@ -932,7 +932,7 @@ async def test_an_asyncio_with_other_internals_is_reported_once_and_work_goes_on
         began.set()
         await waits_in_a_group(None)
 
-    async with rapid.testing.Network() as network, rapid.singleton(await network.add(), run):
+    async with rapid.testing.Network() as network, rapid.singleton(await network.add(), run, name=""):
         await began.wait()
     [warning] = [one for one in caplog.text.splitlines() if "cannot be fully guarded" in one]
     assert changed in warning

@@ -44,7 +44,7 @@ async def test_a_singleton_never_runs_twice_in_a_partition(network):
             finally:
                 running.remove(cluster)
 
-        async with rapid.singleton(cluster, job):
+        async with rapid.singleton(cluster, job, name=""):
             await forever()
 
     await network.start(3, app=app)
@@ -60,14 +60,14 @@ async def test_a_singleton_never_runs_twice_in_a_partition(network):
 async def test_a_singleton_runs_on_a_member_that_has_entered_it(network, exclusive):
     members = await network.start(5)
     for member in members:
-        async with rapid.singleton(member, lambda token: forever(), exclusive=exclusive) as block:
+        async with rapid.singleton(member, lambda token: forever(), name="", exclusive=exclusive) as block:
             await network.until(lambda: block.token)
             assert block.owner() == member.me
 
 
 async def test_work_without_a_quorum_is_refused_with_a_lease(stage):
     with pytest.raises(rapid.SettingsError, match="exclusive=False"):
-        rapid.singleton(stage, lambda token: forever(), stop_on_quorum_lost=False)
+        rapid.singleton(stage, lambda token: forever(), name="", stop_on_quorum_lost=False)
 
 
 @pytest.mark.parametrize("kind", [as_shard, as_singleton, as_advisory_singleton])
@@ -131,14 +131,14 @@ async def test_the_librarys_own_features_leave_no_task_in_a_shard(network):
         async with (
             rapid.locks(member) as locks,
             rapid.messages(member, "news") as news,
-            rapid.singleton(member, lambda token: forever()),
+            rapid.singleton(member, lambda token: forever(), name=""),
             locks.hold("x"),
         ):
             await member.update(metadata={"busy": "yes"})
             news.publish(b"hello")
             await forever()
 
-    async with rapid.messages(other, "news", lambda *_: None), rapid.shards(member, 1, run):
+    async with rapid.messages(other, "news", lambda *_: None), rapid.shards(member, 1, run, name=""):
         await asyncio.sleep(30)
     assert [one.fields for one in network.events if "task" in one.event] == []
 
@@ -153,7 +153,7 @@ async def test_a_wait_that_a_shard_began_goes_on_for_other_tasks(network):
         began.set()
         await services.compare_and_set("of the shard", None, b"a")
 
-    async with rapid.shards(member, 1, run):
+    async with rapid.shards(member, 1, run, name=""):
         await began.wait()
         await asyncio.sleep(0.1)
         write = asyncio.create_task(services.compare_and_set("of the process", None, b"b"))
@@ -203,7 +203,7 @@ async def test_an_advisory_singleton_that_stops_cleans_up_before_the_next_one_be
                 await asyncio.sleep(0.5)
                 running.remove(cluster)
 
-        async with rapid.singleton(cluster, job, exclusive=False):
+        async with rapid.singleton(cluster, job, name="", exclusive=False):
             await forever()
 
     apps = {member: network.spawn(member, app(member)) for member in await network.start(3)}
@@ -217,8 +217,8 @@ async def test_an_advisory_singleton_that_stops_cleans_up_before_the_next_one_be
 @virtual
 async def test_placement_skips_a_member_that_has_ended_its_shards_and_still_offers_to_solve(network):
     member = await network.add()
-    async with rapid.singleton(member, lambda token: forever()):
-        async with rapid.shards(member, 1, lambda *_: forever()) as block:
+    async with rapid.singleton(member, lambda token: forever(), name=""):
+        async with rapid.shards(member, 1, lambda *_: forever(), name="") as block:
             await network.until(lambda: block.running)
             assert not is_idle(member.me)
         await network.until(lambda: is_idle(member.me), timeout=1)
@@ -233,7 +233,7 @@ async def test_a_pause_directly_after_the_first_step_of_a_handler_is_no_overrun(
         return await asyncio.sleep(1, payload)
 
     async def app(cluster):
-        async with rapid.singleton(cluster, handle=handle) as block:
+        async with rapid.singleton(cluster, name="", handle=handle) as block:
             await block.call(b"first", timeout=30)
             call = asyncio.create_task(block.call(b"second", timeout=30))
             while b"second" not in calls:  # noqa: ASYNC110 - it must run in the handler's turn of the loop

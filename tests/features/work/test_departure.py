@@ -15,7 +15,7 @@ def run(token, stop):
 
 began = threading.Event()
 with blocking.Cluster("127.0.0.1:0", seeds=discovery.directory(sys.argv[1]), cluster_name="shop") as cluster:
-    with blocking.locks(cluster), blocking.singleton(cluster, run):
+    with blocking.locks(cluster), blocking.singleton(cluster, run, name=""):
         began.wait()
         logging.basicConfig()
         signal.raise_signal(signal.SIGTERM)

@@ -40,7 +40,7 @@ def owner(view: View) -> HashRing:
 @asynccontextmanager
 async def working(stage: Any, shard: Shard, drain: Drain) -> AsyncIterator[None]:
     stage.tell(change(1))
-    async with rapid.shards(stage, ["x"], shard.run, ring=owner, drain=drain):
+    async with rapid.shards(stage, ["x"], shard.run, name="", ring=owner, drain=drain):
         stage.renew(1, 0.8 * stage.settings.lease)
         await until(lambda: shard.steps)
         yield
@@ -185,7 +185,7 @@ async def test_a_shard_that_ends_late_does_not_release_another_one_that_is_being
             await y_may_end.wait()
 
     stage.tell(change(1, WINNER))
-    async with rapid.shards(stage_of(stage), place, run, drain=drain):
+    async with rapid.shards(stage_of(stage), place, run, name="", drain=drain):
         stage.renew(1, 0.4)
         await until(lambda: len(running) == 2)
         stage.tell(change(2, WINNER))
@@ -219,7 +219,7 @@ async def test_a_block_that_fails_while_it_drains_has_a_lease_until_its_function
         await asyncio.sleep(0.05)
 
     async def work() -> None:
-        async with rapid.shards(stage_of(stage), ["x", "y"], run, drain=drain, retry=None):
+        async with rapid.shards(stage_of(stage), ["x", "y"], run, name="", drain=drain, retry=None):
             stage.renew(1, 1.8)
             await asyncio.Event().wait()
 

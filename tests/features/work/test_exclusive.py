@@ -16,7 +16,7 @@ from .fakes import CLUSTER, LOSER, WINNER, Job, Stage, change, following, token,
 
 async def test_the_function_begins_when_the_version_is_settled(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
-    async with rapid.singleton(stage, job), following(stage) as told:
+    async with rapid.singleton(stage, job, name=""), following(stage) as told:
         await until(lambda: told)
         stage.renew(1, 50.0, settled=False)
         await asyncio.sleep(0)
@@ -41,7 +41,7 @@ async def test_a_later_lease_does_not_count_for_work_that_its_version_takes_away
         except asyncio.CancelledError:
             await may_end.wait()
 
-    async with rapid.singleton(stage, run):
+    async with rapid.singleton(stage, run, name=""):
         stage.renew(1, 40.0)
         await until(lambda: leases)
         stage.tell(change(2, WINNER))
@@ -56,7 +56,7 @@ async def test_a_later_lease_does_not_count_for_work_that_its_version_takes_away
 
 async def test_the_function_goes_on_until_all_members_know_its_next_owner(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
-    async with rapid.singleton(stage, job), following(stage) as told:
+    async with rapid.singleton(stage, job, name=""), following(stage) as told:
         stage.renew(1, 90.0)
         await until(lambda: job.running)
         stage.others_follow = False
@@ -76,7 +76,7 @@ async def test_the_function_goes_on_until_all_members_know_its_next_owner(stage:
 async def test_the_function_ends_in_time_though_a_member_does_not_learn_of_its_next_owner(job: Job) -> None:
     stage = Stage(lease=1.0)
     stage.tell(change(1))
-    async with rapid.singleton(stage, job):
+    async with rapid.singleton(stage, job, name=""):
         stage.renew(1, 0.3)
         await until(lambda: job.running)
         ends, stage.others_follow = stage.lease.until, False
@@ -89,7 +89,7 @@ async def test_the_function_ends_in_time_though_a_member_does_not_learn_of_its_n
 async def test_the_function_ends_before_the_lease_and_begins_again_with_the_next(job: Job) -> None:
     stage = Stage(lease=0.4)
     stage.tell(change(1))
-    async with rapid.singleton(stage, job) as single:
+    async with rapid.singleton(stage, job, name="") as single:
         stage.renew(1, 0.2)
         await until(lambda: job.running)
         ends = stage.lease.until
@@ -116,7 +116,7 @@ async def test_no_step_begins_after_the_lease_though_the_loop_was_blocked() -> N
             steps.append("cancelled")
             raise
 
-    async with rapid.singleton(stage, run):
+    async with rapid.singleton(stage, run, name=""):
         stage.renew(1, 0.1)
         await until(lambda: "cancelled" in steps)
     assert steps == ["one", "cancelled"]
@@ -142,7 +142,7 @@ async def test_no_step_begins_after_the_lease_though_the_wait_before_it_has_fail
             except TimeoutError, OSError:
                 steps.append("works")
 
-    async with rapid.singleton(stage, run):
+    async with rapid.singleton(stage, run, name=""):
         stage.renew(1, 0.1)
         await until(lambda: steps)
         await asyncio.sleep(0.2)
@@ -159,7 +159,7 @@ async def test_a_thread_that_a_function_has_left_behind_has_no_lease(stage: Stag
         await asyncio.Event().wait()
 
     stage.tell(change(1))
-    async with rapid.singleton(stage, run):
+    async with rapid.singleton(stage, run, name=""):
         stage.renew(1, 90.0)
         await until(lambda: leases)
         assert leases[0].valid
@@ -170,7 +170,7 @@ async def test_a_thread_that_a_function_has_left_behind_has_no_lease(stage: Stag
 
 async def test_work_goes_on_after_a_gap_in_which_the_quorum_was_restored(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
-    async with rapid.singleton(stage, job):
+    async with rapid.singleton(stage, job, name=""):
         stage.renew(1, 90.0)
         await until(lambda: job.running)
         stage.tell(QuorumLost(1))
@@ -191,7 +191,7 @@ async def test_a_lease_that_was_renewed_while_the_loop_was_blocked_counts() -> N
         await asyncio.sleep(0)
         steps.append("two")
 
-    async with rapid.singleton(stage, run):
+    async with rapid.singleton(stage, run, name=""):
         stage.renew(1, 0.1)
         await until(lambda: steps)
 
@@ -215,7 +215,7 @@ async def test_work_ends_with_a_gap_an_eviction_and_a_lost_quorum(
     stage: Stage, job: Job, end: rapid.Change
 ) -> None:
     stage.tell(change(1))
-    async with rapid.singleton(stage, job):
+    async with rapid.singleton(stage, job, name=""):
         stage.renew(1, 90.0)
         await until(lambda: job.running)
         stage.tell(end)
@@ -225,14 +225,14 @@ async def test_work_ends_with_a_gap_an_eviction_and_a_lost_quorum(
 async def test_the_lease_is_used_only_within_the_block(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
     assert not stage.driver.uses_lease
-    async with rapid.singleton(stage, job):
+    async with rapid.singleton(stage, job, name=""):
         assert stage.driver.uses_lease
     assert not stage.driver.uses_lease
 
 
 async def test_a_member_that_leaves_has_released_first(stage: Stage, job: Job) -> None:
     stage.tell(change(1, LOSER))
-    async with rapid.singleton(stage, job):
+    async with rapid.singleton(stage, job, name=""):
         stage.renew(1, 90.0)
         await until(lambda: job.running)
         await asyncio.wrap_future(stage.feed.close_priority())
@@ -253,7 +253,7 @@ async def test_a_function_that_has_lost_its_lease_is_called_again_also_when_that
         await asyncio.Event().wait()
 
     with capture_logs() as logs:
-        async with rapid.singleton(stage, run):
+        async with rapid.singleton(stage, run, name=""):
             stage.renew(1, 50.0)
             await until(lambda: calls)
             stage.renew(1, 90.0)

@@ -17,7 +17,7 @@ async def test_a_function_that_fails_is_called_again_until_it_succeeds(stage: St
     stage.tell(change(1))
     job.failing = [ZeroDivisionError(), asyncio.CancelledError(), OSError("no disk")]
     with capture_logs() as logs:
-        async with rapid.singleton(stage, job, exclusive=False, retry=0.001):
+        async with rapid.singleton(stage, job, name="", exclusive=False, retry=0.001):
             await until(lambda: len(job.tokens) == 4)
             assert job.running
             stage.tell(change(2, LOSER))
@@ -39,7 +39,7 @@ async def test_a_retry_has_the_token_of_the_newest_view(stage: Stage) -> None:
         if len(tokens) < 2:
             raise OSError
 
-    async with rapid.singleton(stage, run, exclusive=False, retry=0.001), following(stage) as told:
+    async with rapid.singleton(stage, run, name="", exclusive=False, retry=0.001), following(stage) as told:
         await until(lambda: tokens)
         stage.tell(change(2, LOSER))
         await until(lambda: change(2, LOSER) in told)
@@ -51,7 +51,7 @@ async def test_a_retry_has_the_token_of_the_newest_view(stage: Stage) -> None:
 async def test_no_retry_happens_once_the_term_has_ended(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
     job.failing = [OSError()]
-    async with rapid.singleton(stage, job, exclusive=False, retry=1000.0), following(stage) as told:
+    async with rapid.singleton(stage, job, name="", exclusive=False, retry=1000.0), following(stage) as told:
         await until(lambda: job.tokens and not job.running)
         stage.tell(change(2, WINNER), change(3))
         await until(lambda: change(3) in told and job.running)
@@ -70,7 +70,10 @@ async def test_a_function_that_fails_when_cancelled_is_not_called_again(stage: S
             raise OSError("the disk is full")
 
     with capture_logs() as logs:
-        async with rapid.singleton(stage, run, exclusive=False, retry=1000.0), following(stage) as told:
+        async with (
+            rapid.singleton(stage, run, name="", exclusive=False, retry=1000.0),
+            following(stage) as told,
+        ):
             await until(lambda: tokens)
             stage.tell(change(2, WINNER))
             await until(lambda: change(2, WINNER) in told)
@@ -86,7 +89,7 @@ async def test_a_failure_can_end_the_block(stage: Stage, job: Job, error: BaseEx
 
     async def block() -> None:
         nonlocal cancelled
-        async with rapid.singleton(stage, job, exclusive=False, retry=None):
+        async with rapid.singleton(stage, job, name="", exclusive=False, retry=None):
             try:
                 await asyncio.Event().wait()
             finally:
@@ -105,7 +108,7 @@ async def test_an_error_in_the_block_is_raised_unchanged(stage: Stage, job: Job)
     stage.tell(change(1))
 
     async def block() -> None:
-        async with rapid.singleton(stage, job, exclusive=False):
+        async with rapid.singleton(stage, job, name="", exclusive=False):
             await until(lambda: job.running)
             raise KeyError("mine")
 
@@ -118,7 +121,7 @@ async def test_cancelling_the_block_ends_the_function(stage: Stage, job: Job) ->
     stage.tell(change(1))
 
     async def block() -> None:
-        async with rapid.singleton(stage, job, exclusive=False):
+        async with rapid.singleton(stage, job, name="", exclusive=False):
             await asyncio.Event().wait()
 
     task = asyncio.create_task(block())
@@ -137,7 +140,7 @@ async def test_a_predicate_that_fails_ends_the_block(stage: Stage, job: Job) -> 
         raise KeyError(member)
 
     with pytest.raises(KeyError):
-        async with rapid.singleton(stage, job, exclusive=False, where=where):
+        async with rapid.singleton(stage, job, name="", exclusive=False, where=where):
             await asyncio.Event().wait()
 
 
@@ -145,7 +148,7 @@ async def test_a_member_that_fails_ends_the_block(stage: Stage, job: Job) -> Non
     stage.tell(change(1))
 
     async def block() -> None:
-        async with rapid.singleton(stage, job, exclusive=False):
+        async with rapid.singleton(stage, job, name="", exclusive=False):
             await until(lambda: job.running)
             stage.feed.close(ZeroDivisionError())
             await asyncio.Event().wait()
@@ -168,16 +171,16 @@ async def test_an_invalid_time_is_rejected_by_name(
     stage: Stage, job: Job, field: str, options: dict[str, Any]
 ) -> None:
     with pytest.raises(rapid.SettingsError, match=f"^{field}: "):
-        rapid.singleton(stage, job, exclusive=False, **options)
+        rapid.singleton(stage, job, name="", exclusive=False, **options)
 
 
 async def test_a_singleton_can_be_entered_once_and_only_after_the_start(stage: Stage, job: Job) -> None:
     stage.tell(change(1))
-    single = rapid.singleton(stage, job, exclusive=False)
+    single = rapid.singleton(stage, job, name="", exclusive=False)
     async with single:
         pass
     with pytest.raises(rapid.StateError, match="once"):
         await single.__aenter__()
     with pytest.raises(rapid.StateError, match="start"):
-        async with rapid.singleton(Cluster(ANY), job):
+        async with rapid.singleton(Cluster(ANY), job, name=""):
             pass

@@ -63,7 +63,9 @@ async def time_out():
 
 async def suspend_past_the_lease(network, run, **options):
     (member,) = await network.start(1)
-    block = Held(network, member, rapid.shards(member, ["a"], lambda *_: run(member), **options)).block
+    block = Held(
+        network, member, rapid.shards(member, ["a"], lambda *_: run(member), name="", **options)
+    ).block
     await network.until(lambda: block.running)
     await asyncio.sleep(0.1)
     network.suspend(member)
@@ -164,7 +166,7 @@ async def test_work_restarts_although_its_clean_up_waits_for_a_task_that_has_end
                 await orders.join()
 
     member = await network.add()
-    async with rapid.shards(member, 1, lambda *_: run()):
+    async with rapid.shards(member, 1, lambda *_: run(), name=""):
         await network.until(lambda: consumers)
         network.suspend(member)
         await asyncio.sleep(5)
@@ -206,7 +208,7 @@ async def test_work_runs_under_any_task_factory_and_leaves_it_in_place(factory):
     loop.set_task_factory(factory)
     async with rapid.testing.Network() as network:
         (member,) = await network.start(1)
-        async with rapid.shards(member, 2, forever, handle=handle, restore=restore) as block:
+        async with rapid.shards(member, 2, forever, name="", handle=handle, restore=restore) as block:
             assert await block.call(0, b"hi") == b"hi!"
             await network.until(lambda: len(block.running) == 2)
             assert loop.get_task_factory() is factory
@@ -220,7 +222,7 @@ async def test_a_plain_function_as_a_handler_is_named(network):
         return b"ok"
 
     (member,) = await network.start(1)
-    async with rapid.shards(member, 1, handle=handle) as block:
+    async with rapid.shards(member, 1, name="", handle=handle) as block:
         with pytest.raises(rapid.HandlerError, match=r"bytes.*async def"):
             await block.call(0, b"")
 

@@ -111,8 +111,8 @@ async def test_twin_blocks_that_only_drain_never_free_each_others_shards(lab):
         async def quick(shard, token):
             return
 
-        yield rapid.shards(cluster, 2, slow, drain=lambda *_: may_end.wait(), even=True, retry=None)
-        yield rapid.shards(cluster, 2, forever, drain=quick, even=True)
+        yield rapid.shards(cluster, 2, slow, name="", drain=lambda *_: may_end.wait(), even=True, retry=None)
+        yield rapid.shards(cluster, 2, forever, name="", drain=quick, even=True)
 
     a, b = await lab.network.start(2)
     # the first block of a member takes the hand-offs: here the quick one would send to the slow one

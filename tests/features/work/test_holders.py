@@ -23,7 +23,7 @@ def test_a_member_without_a_lease_asks_no_former_owner(monkeypatch):
         await forever()
 
     async def app(cluster):
-        async with rapid.shards(cluster, 16, forever, drain=drain, handoff_timeout=60):
+        async with rapid.shards(cluster, 16, forever, name="", drain=drain, handoff_timeout=60):
             await forever()
 
     async def main(network):

@@ -25,7 +25,7 @@ def test_no_shard_has_two_owners_in_a_rollout_of_the_lease(old, new, end):
             owners[shard] -= 1
 
     async def app(cluster):
-        async with rapid.shards(cluster, SHARDS, work):
+        async with rapid.shards(cluster, SHARDS, work, name=""):
             await asyncio.Event().wait()
 
     def tune(lease):  # removals come long before a lease has ended

@@ -184,7 +184,7 @@ async def test_a_task_that_aborts_the_query_of_a_cancelled_task_finishes(network
         tasks.append(asyncio.create_task(query()))
         await forever()
 
-    async with rapid.singleton(member, run):
+    async with rapid.singleton(member, run, name=""):
         await network.until(lambda: tasks)
     await asyncio.sleep(1)
     assert closed == [True]
@@ -418,7 +418,7 @@ async def test_work_resumes_after_a_lapse_although_a_task_hangs_in_its_clean_up(
         tasks.append(asyncio.create_task(in_finally([]) if tasks else Stubborn().hangs_in_its_clean_up()))
         await forever()
 
-    async with rapid.singleton(member, run):
+    async with rapid.singleton(member, run, name=""):
         await network.until(lambda: tasks)
         network.suspend(member)
         await asyncio.sleep(5)

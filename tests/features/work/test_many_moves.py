@@ -40,7 +40,7 @@ async def test_shards_end_in_batches_but_before_their_lease(network, monkeypatch
         )
 
     async def app(cluster):
-        async with rapid.shards(cluster, place, run):
+        async with rapid.shards(cluster, place, run, name=""):
             await asyncio.Event().wait()
 
     old = await network.add(app=app)

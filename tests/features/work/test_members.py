@@ -59,7 +59,7 @@ async def members(
             clusters.append(await stack.enter_async_context(cluster))
             if ledger is not None:
                 await stack.enter_async_context(
-                    rapid.singleton(cluster, ledger.job(cluster), exclusive=False)
+                    rapid.singleton(cluster, ledger.job(cluster), name="", exclusive=False)
                 )
         for cluster in clusters:
             await cluster.wait_for(count, predicate=lambda view: not ledger or len(view.offers) == count)
@@ -91,7 +91,7 @@ class ExclusiveJob:
         self.blocks = {cluster: self.block(cluster) for cluster in clusters}
 
     def block(self, cluster: Cluster) -> rapid.singleton:
-        return rapid.singleton(cluster, partial(self.run, cluster))
+        return rapid.singleton(cluster, partial(self.run, cluster), name="")
 
     async def run(self, cluster: Cluster, token: FencingToken) -> None:
         self.began.append((cluster, cluster.view))
@@ -150,7 +150,7 @@ async def test_a_member_whose_exclusive_block_ends_gives_the_work_to_another_and
 async def test_a_member_that_does_no_exclusive_work_any_more_gets_none_later(network: Any) -> None:
     """It was alone when its block ended, so there was nobody to hand the work over to."""
     async with Cluster(network.address(), settings=Settings.local(), bootstrap_expect=1) as alone:
-        async with rapid.shards(alone, ["a"], AsyncMock()):
+        async with rapid.shards(alone, ["a"], AsyncMock(), name=""):
             pass
         taken: set[str] = set()
 
@@ -161,7 +161,7 @@ async def test_a_member_that_does_no_exclusive_work_any_more_gets_none_later(net
         names = [f"shard-{number}" for number in range(8)]
         async with (
             Cluster(network.address(), seeds=[alone.endpoint], settings=Settings.local()) as worker,
-            rapid.shards(worker, names, take),
+            rapid.shards(worker, names, take, name=""),
         ):
             await until(lambda: taken == set(names))
 
@@ -210,7 +210,7 @@ async def test_a_member_whose_exclusive_work_fails_does_not_wait_for_others(netw
     async with members(network, 3) as clusters:
         leader = led_by(clusters)
         with pytest.raises(ValueError, match="not possible"):
-            async with rapid.singleton(leader, fail, retry=None):
+            async with rapid.singleton(leader, fail, name="", retry=None):
                 await asyncio.Event().wait()
         assert all(member.metadata == {} for member in clusters[0].view.members)
 

@@ -29,13 +29,17 @@ def stage_with(offers, members=MEMBERS):
 
 def offer_of(names, **options):
     stage = stage_with({})
-    return rapid.shards(stage, names, forever, **options)._create_offer(stage._services)._replace(weight=1.0)
+    return (
+        rapid.shards(stage, names, forever, **{"name": "", **options})
+        ._create_offer(stage._services)
+        ._replace(weight=1.0)
+    )
 
 
 @given(st.lists(st.text(max_size=4), unique=True, max_size=30), st.integers(1, 9))
 def test_even_counts_differ_by_at_most_one_in_any_order_of_the_names(names, size):
     stage = stage_with(dict.fromkeys(MEMBERS[:size], offer_of(names, even=True)))
-    block, reversed_block = (rapid.shards(stage, order, even=True) for order in (names, names[::-1]))
+    block, reversed_block = (rapid.shards(stage, order, name="", even=True) for order in (names, names[::-1]))
     counts = Counter(block.owner(name) for name in names)
     assert set(counts) <= set(MEMBERS[:size])
     shares = [counts[member] for member in MEMBERS[:size]]
@@ -45,15 +49,17 @@ def test_even_counts_differ_by_at_most_one_in_any_order_of_the_names(names, size
 
 
 def test_the_shard_of_a_key_is_fixed():
-    block = rapid.shards(Stage(), 1000)
+    block = rapid.shards(Stage(), 1000, name="")
     assert [block.shard_of(key) for key in ("acme", b"acme", 7, ("a", 1))] == [721, 721, 674, 580]
 
 
 def test_of_two_lists_with_an_even_assignment_only_the_larger_group_works():
     old, new = offer_of(12, even=True), offer_of(16, even=True)
     stage = stage_with({MEMBERS[0]: old, MEMBERS[1]: new, MEMBERS[2]: new})
-    assert {rapid.shards(stage, 12, even=True).owner(shard) for shard in range(12)} == {None}
-    assert {rapid.shards(stage, 16, even=True).owner(shard) for shard in range(16)} == set(MEMBERS[1:3])
+    assert {rapid.shards(stage, 12, name="", even=True).owner(shard) for shard in range(12)} == {None}
+    assert {rapid.shards(stage, 16, name="", even=True).owner(shard) for shard in range(16)} == set(
+        MEMBERS[1:3]
+    )
 
 
 def test_a_member_that_hands_off_gets_no_items():
@@ -66,16 +72,16 @@ def test_a_member_that_hands_off_gets_no_items():
 @pytest.mark.parametrize(
     ("field", "make"),
     [
-        ("names", lambda of: rapid.shards(of, 0, forever)),
-        ("names", lambda of: rapid.shards(of, True, forever)),
-        ("names", lambda of: rapid.shards(of, range(10**30), forever)),
+        ("names", lambda of: rapid.shards(of, 0, forever, name="")),
+        ("names", lambda of: rapid.shards(of, True, forever, name="")),
+        ("names", lambda of: rapid.shards(of, range(10**30), forever, name="")),
         ("name", lambda of: rapid.shards(of, 1, forever, name=1)),
-        ("even", lambda of: rapid.shards(of, 1, forever, even="no")),
-        ("even", lambda of: rapid.shards(of, forever, forever, even=True)),
-        ("save", lambda of: rapid.shards(of, 1, save=forever)),
-        ("handoff_timeout", lambda of: rapid.shards(of, 1, forever, handoff_timeout=0)),
-        ("move_after", lambda of: rapid.shards(of, 1, forever, move_after=2, retry=None)),
-        ("handle", lambda of: rapid.singleton(of, handle=forever, exclusive=False)),
+        ("even", lambda of: rapid.shards(of, 1, forever, name="", even="no")),
+        ("even", lambda of: rapid.shards(of, forever, forever, name="", even=True)),
+        ("save", lambda of: rapid.shards(of, 1, name="", save=forever)),
+        ("handoff_timeout", lambda of: rapid.shards(of, 1, forever, name="", handoff_timeout=0)),
+        ("move_after", lambda of: rapid.shards(of, 1, forever, name="", move_after=2, retry=None)),
+        ("handle", lambda of: rapid.singleton(of, name="", handle=forever, exclusive=False)),
     ],
 )
 def test_an_invalid_argument_is_refused_by_name(field, make):
@@ -88,11 +94,11 @@ async def test_each_block_goes_to_its_own_members_and_ends_alone(lab):
     a, b, agent = await lab.network.start(3, metadata={"role": "x"})
     names = [f"shard-{number}" for number in range(24)]
     jobs = await lab.enter(rapid.singleton(b, forever, name="new job"))
-    mine = await lab.enter(rapid.shards(a, names, forever))
-    async with rapid.shards(b, names, forever) as theirs:
+    mine = await lab.enter(rapid.shards(a, names, forever, name=""))
+    async with rapid.shards(b, names, forever, name="") as theirs:
         await lab.steady([mine, theirs], names)
         await lab.until(lambda: jobs.token and agent.view.version == a.view.version)
-        token, onlooker = jobs.token, rapid.shards(agent, names)
+        token, onlooker = jobs.token, rapid.shards(agent, names, name="")
         assert {name for name in names if onlooker.owner(name) == b.me} == set(theirs.running)
         assert all(member.metadata == {"role": "x"} for member in agent.view.members)
         survey = await agent.survey_work(timeout=30)
@@ -100,7 +106,7 @@ async def test_each_block_goes_to_its_own_members_and_ends_alone(lab):
         assert survey[a.endpoint] == a.work
         assert (a.work[0].items, set(a.work[0].sample)) == (24, set(mine.running))
         with pytest.raises(rapid.StateError, match="its own name"):
-            await lab.enter(rapid.shards(a, names, handle=forever))
+            await lab.enter(rapid.shards(a, names, name="", handle=forever))
     await lab.until(lambda: len(mine.running) == 24)
     assert jobs.token == token
 
@@ -111,8 +117,8 @@ async def test_members_with_other_leases_and_lists_work_and_are_warned_of_by_nam
     await lab.network.add()
     a, b = [await lab.network.add(votes=False, settings=replace(SETTINGS, lease=lease)) for lease in (2, 3)]
     with capture_logs() as logs:
-        mine = await lab.enter(rapid.shards(a, range(30), forever))
-        theirs = await lab.enter(rapid.shards(b, range(31), forever))
+        mine = await lab.enter(rapid.shards(a, range(30), forever, name=""))
+        theirs = await lab.enter(rapid.shards(b, range(31), forever, name=""))
         await lab.until(lambda: mine.running and theirs.running)
         assert not set(mine.running) & set(theirs.running)
         for what in ("their lease", "their shards"):

@@ -19,7 +19,7 @@ async def test_subscribers_learn_of_a_terms_end_after_the_function_has_ended(
 ) -> None:
     stage.tell(change(1))
     job.may_end.clear()
-    async with rapid.singleton(stage, job, exclusive=False), following(stage) as told:
+    async with rapid.singleton(stage, job, name="", exclusive=False), following(stage) as told:
         await until(lambda: job.running and told)
         late = stage.feed.reader()
         stage.tell(end)
@@ -52,7 +52,7 @@ async def test_subscribers_on_other_threads_learn_of_a_terms_end_afterwards_too(
                 running.append(job.running)
                 return
 
-    async with rapid.singleton(stage, job, exclusive=False):
+    async with rapid.singleton(stage, job, name="", exclusive=False):
         await until(lambda: job.running)
         thread = threading.Thread(target=lambda: asyncio.run(read()))
         thread.start()
@@ -70,7 +70,7 @@ async def test_the_function_can_follow_the_changes_itself(stage: Stage) -> None:
         async for item in stage.feed.reader():
             seen.append(item)
 
-    async with rapid.singleton(stage, run, exclusive=False), following(stage) as told:
+    async with rapid.singleton(stage, run, name="", exclusive=False), following(stage) as told:
         await until(lambda: seen)
         stage.tell(change(2, LOSER))
         await until(lambda: change(2, LOSER) in seen)
@@ -85,7 +85,10 @@ async def test_a_function_that_does_not_end_delays_subscribers_by_its_grace_only
     stage.tell(change(1))
     job.may_end.clear()
     with capture_logs() as logs:
-        async with rapid.singleton(stage, job, exclusive=False, grace=0.05), following(stage) as told:
+        async with (
+            rapid.singleton(stage, job, name="", exclusive=False, grace=0.05),
+            following(stage) as told,
+        ):
             await until(lambda: job.running)
             stage.tell(change(2, WINNER))
             await until(lambda: change(2, WINNER) in told)
@@ -106,7 +109,7 @@ async def test_the_block_ends_after_the_function(stage: Stage, job: Job) -> None
     ended = asyncio.Event()
 
     async def block() -> None:
-        async with rapid.singleton(stage, job, exclusive=False, grace=0.01):
+        async with rapid.singleton(stage, job, name="", exclusive=False, grace=0.01):
             await until(lambda: job.running)
         ended.set()
 

@@ -79,7 +79,7 @@ async def test_drains_may_call_each_other(network):
         async def drain(shard, token):
             await block.call(1 - shard, b"%d" % shard)
 
-        block = rapid.shards(cluster, 2, handle=handle, drain=drain)
+        block = rapid.shards(cluster, 2, name="", handle=handle, drain=drain)
         return block
 
     (member,) = await network.start(1)
@@ -114,7 +114,7 @@ async def test_a_handler_does_not_call_into_a_drain(network):
 
     a, b = await network.start(2)
     first = Held(network, a, create(a))
-    outer, inner = rapid.singleton(b, handle=relay), rapid.shards(b, 1, name="inner")
+    outer, inner = rapid.singleton(b, name="", handle=relay), rapid.shards(b, 1, name="inner")
     async with outer, inner:
         await network.until(lambda: first.block.running and outer.token)
         call, ending = asyncio.create_task(outer.call(b"")), asyncio.create_task(first.end())

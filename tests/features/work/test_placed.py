@@ -63,7 +63,7 @@ class Work:
 
 def working_on(stage: Any, place: Any, work: Work, **options: Any) -> rapid.shards[str]:
     """The stage stands for a cluster."""
-    return rapid.shards(stage, place, work, **options)
+    return rapid.shards(stage, place, work, name="", **options)
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ async def handle(shard, payload, token):
 
 
 BLOCKS = {
-    "singleton": lambda cluster, work: rapid.singleton(cluster, work),
-    "shards with calls": lambda cluster, work: rapid.shards(cluster, 1, work, handle=handle),
+    "singleton": lambda cluster, work: rapid.singleton(cluster, work, name=""),
+    "shards with calls": lambda cluster, work: rapid.shards(cluster, 1, work, name="", handle=handle),
 }
 
 

@@ -22,7 +22,7 @@ import asyncio, rapid
 
 async def main():
     cluster = rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local())
-    async with cluster, rapid.singleton(cluster, lambda token: tpyo()):
+    async with cluster, rapid.singleton(cluster, lambda token: tpyo(), name=""):
         while not cluster.stats["work_failures"]:
             await asyncio.sleep(0.01)
 
@@ -52,7 +52,7 @@ async def test_a_failing_placement_waits_longer_each_time(stage, monkeypatch):
 
     stage.tell(change(1))
     with capture_logs():
-        async with rapid.shards(stage, place, forever):
+        async with rapid.shards(stage, place, forever, name=""):
             await until(lambda: len(asked) >= 3)
     assert asked[:3] == [1, 2, 3]
 
@@ -68,9 +68,9 @@ async def test_a_shard_that_keeps_failing_moves_alone(lab):
     ring = a.view.ring()
     own = [shard for shard in range(40) if ring.owner(shard) == a.me]
     bad = own[0]
-    theirs = await lab.enter(rapid.shards(b, 40, forever))
+    theirs = await lab.enter(rapid.shards(b, 40, forever, name=""))
     with capture_logs() as logs:
-        mine = await lab.enter(rapid.shards(a, 40, broken, retry=0.01, move_after=3))
+        mine = await lab.enter(rapid.shards(a, 40, broken, name="", retry=0.01, move_after=3))
         await lab.until(lambda: a.stats["work_moved"] and bad in theirs.running)
     assert sorted(mine.running) == own[1:]
     assert mine.owner(bad) == b.me
@@ -83,7 +83,7 @@ async def test_a_shard_that_keeps_failing_moves_alone(lab):
 async def test_a_hung_loop_makes_its_member_not_ready_and_its_work_moves_on_request(lab, moves):
     a, b = await lab.network.start(2)
     may_hang, may_go_on, may_end = threading.Event(), threading.Event(), threading.Event()
-    block = rapid.shards(b, 2, forever, even=True, hung_after=0.4, move_when_hung=moves)
+    block = rapid.shards(b, 2, forever, name="", even=True, hung_after=0.4, move_when_hung=moves)
 
     async def hang():
         async with block:
@@ -93,7 +93,7 @@ async def test_a_hung_loop_makes_its_member_not_ready_and_its_work_moves_on_requ
 
     thread = asyncio.create_task(asyncio.to_thread(asyncio.run, hang()))
     try:
-        mine = await lab.enter(rapid.shards(a, 2, forever, even=True))
+        mine = await lab.enter(rapid.shards(a, 2, forever, name="", even=True))
         await lab.until(lambda: len(mine.running) == len(block.running) == 1 and b.status.is_ready)
         may_hang.set()
         await lab.until(lambda: not b.status.is_ready and b.stats["event_loop_hangs"])
@@ -117,7 +117,7 @@ async def test_a_task_that_outlives_a_planned_end_is_counted(stage):
 
     stage.tell(change(1))
     with capture_logs() as logs:
-        async with rapid.singleton(stage, run, cancel_tasks=False):
+        async with rapid.singleton(stage, run, name="", cancel_tasks=False):
             stage.renew(1, 90.0)
             await until(lambda: tasks)
             stage.tell(change(2, WINNER))
@@ -134,7 +134,7 @@ async def test_failures_of_many_shards_are_all_counted_and_logged_in_part(stage)
 
     stage.tell(change(1))
     with capture_logs() as logs:
-        async with rapid.shards(stage, 100, run, retry=1000):
+        async with rapid.shards(stage, 100, run, name="", retry=1000):
             stage.renew(1, 90.0)
             await until(lambda: len(stage.counts) == 100)
             assert stage.lease.blocks[0].status().failing == 100
@@ -155,7 +155,9 @@ async def test_a_failure_at_the_end_of_a_term_has_one_traceback(network, kind, c
         finally:
             raise OSError("no database")
 
-    async with rapid.shards(member, 1, run) if kind == "shard" else rapid.singleton(member, run):
+    async with (
+        rapid.shards(member, 1, run, name="") if kind == "shard" else rapid.singleton(member, run, name="")
+    ):
         await running.wait()
     records = [one for one in caplog.records if "at the end of its term" in one.getMessage()]
     assert [bool(one.exc_info) for one in records] == [True]
@@ -171,7 +173,7 @@ async def test_the_hold_of_a_new_cluster_is_not_reported_as_a_missing_lease(monk
     with capture_logs() as logs:
         async with (
             rapid.Cluster("127.0.0.1:0", settings=settings) as cluster,
-            rapid.shards(cluster, 1, forever, hung_after=2.0) as block,
+            rapid.shards(cluster, 1, forever, name="", hung_after=2.0) as block,
         ):
             await until(lambda: block.running)
     assert not waits_for_a_lease(logs)
@@ -183,7 +185,7 @@ async def test_a_lease_that_stays_missing_is_reported(monkeypatch):
     with capture_logs() as logs:
         async with (
             rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster,
-            rapid.shards(cluster, 1, forever),
+            rapid.shards(cluster, 1, forever, name=""),
         ):
             await until(lambda: waits_for_a_lease(logs))
     assert "no majority answers" in waits_for_a_lease(logs)[0]["reason"]

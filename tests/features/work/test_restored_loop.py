@@ -25,7 +25,7 @@ async def work_once(cluster, *, cancel_tasks=False):
         contexts.append(copy_context())
         await asyncio.Future()
 
-    async with rapid.singleton(cluster, run, cancel_tasks=cancel_tasks):
+    async with rapid.singleton(cluster, run, name="", cancel_tasks=cancel_tasks):
         await until(lambda: contexts)
     return contexts.pop()
 

@@ -24,6 +24,10 @@ def by_name(view):
     return view.ring(identity="name")
 
 
+def is_oldest(member):
+    return member.view.leader(oldest=True) == member.me
+
+
 class Ledger:
     """Records who runs each item, and every instant at which two members did."""
 
@@ -32,14 +36,18 @@ class Ledger:
 
     def singleton(self, **options):
         async def app(cluster):
-            async with rapid.singleton(cluster, lambda token: self._run(cluster, "job"), **options):
+            async with rapid.singleton(
+                cluster, lambda token: self._run(cluster, "job"), **{"name": "", **options}
+            ):
                 await asyncio.Event().wait()
 
         return app
 
     def shards(self, ring):
         async def app(cluster):
-            async with rapid.shards(cluster, 16, lambda shard, token: self._run(cluster, shard), ring=ring):
+            async with rapid.shards(
+                cluster, 16, lambda shard, token: self._run(cluster, shard), name="", ring=ring
+            ):
                 await asyncio.Event().wait()
 
         return app
@@ -117,7 +125,7 @@ async def test_a_founder_leads_in_every_view_while_a_crowd_joins(network):
 async def test_a_leader_that_returns_is_the_youngest(network, way):
     first, second, third = [await network.add(announce_age=True, durable=way != "eviction") for _ in range(3)]
     await asyncio.sleep(3)
-    assert first.is_leader(oldest=True)
+    assert is_oldest(first)
     leaders = []
     third.watch(batch=lambda change: leaders.append(change.view.leader(oldest=True).endpoint))
     if way == "restart from a state file":
@@ -126,15 +134,13 @@ async def test_a_leader_that_returns_is_the_youngest(network, way):
     else:
         with network.isolate(first):
             await network.until(lambda: third.view.size == 2)
-    await network.until(
-        lambda: first.status.is_ready and first.view == third.view and second.is_leader(oldest=True)
-    )
+    await network.until(lambda: first.status.is_ready and first.view == third.view and is_oldest(second))
     await asyncio.sleep(3)
     assert [leader for leader, _ in groupby(leaders)] == [first.endpoint, second.endpoint]
     await network.crash(second)
-    await network.until(lambda: third.is_leader(oldest=True))
+    await network.until(lambda: is_oldest(third))
     await third.update(metadata={"role": "other"})
-    assert third.is_leader(oldest=True)
+    assert is_oldest(third)
     assert third.view.leader(oldest=True, where=lambda one: "role" not in one.metadata) == first.me
 
 
@@ -142,9 +148,7 @@ async def test_a_leader_that_returns_is_the_youngest(network, way):
 async def test_only_members_that_announce_their_age_lead_as_the_oldest(network):
     silent = await network.add()
     assert (silent.view.leader(oldest=True), silent.me.metadata) == (None, {})
-    with pytest.raises(rapid.SettingsError, match="announce_age"):
-        silent.is_leader(oldest=True)
-    assert (await network.add(announce_age=True)).is_leader(oldest=True)
+    assert is_oldest(await network.add(announce_age=True))
     with pytest.raises(rapid.MetadataError):
         await network.add(announce_age=True, metadata={"a": "b" * (METADATA_LIMIT - 20)})
 
@@ -159,7 +163,7 @@ async def test_a_plain_singleton_announces_the_age_by_itself(network):
     await network.stop(members[0])
     await asyncio.sleep(1)
     assert ledger.starts == members[:2]
-    assert members[1].is_leader(oldest=True)
+    assert is_oldest(members[1])
 
 
 async def switch(network, ledger, before, after, items):
@@ -220,7 +224,9 @@ class Relay:
                 return b"%d" % self.counts[item]
 
             if shards:
-                self.block = rapid.shards(cluster, shards, forever, save=save, restore=restore, **options)
+                self.block = rapid.shards(
+                    cluster, shards, forever, save=save, restore=restore, **{"name": "", **options}
+                )
             else:
                 functions = {"save": partial(save, 0), "restore": partial(restore, 0)}
                 self.block = rapid.singleton(cluster, forever, name="job", **functions, **options)
@@ -375,9 +381,9 @@ async def test_beside_an_offer_without_a_share_all_follow_their_arguments(networ
 @virtual
 async def test_one_member_cannot_announce_two_shares_for_one_name(network):
     member = await network.add(metadata={"role": "web"})
-    async with rapid.singleton(member, forever, role="web"):
+    async with rapid.singleton(member, forever, name="", role="web"):
         with pytest.raises(rapid.StateError, match="own name"):
-            await rapid.singleton(member, forever, role="database").__aenter__()
+            await rapid.singleton(member, forever, name="", role="database").__aenter__()
 
 
 @virtual
@@ -386,11 +392,11 @@ async def test_a_member_that_has_fallen_sick_can_enter_a_second_context_with_equ
     member = await network.add(metadata={"role": "web"}, self_check=lambda: healthy[0])
 
     async def use():
-        async with rapid.singleton(member, forever, role="web"):
+        async with rapid.singleton(member, forever, name="", role="web"):
             await asyncio.sleep(5)
             healthy[0] = False
             await member.wait_for(predicate=lambda view: view.members[0].sick)
-            async with rapid.singleton(member, forever, role="web"):
+            async with rapid.singleton(member, forever, name="", role="web"):
                 pass
 
     await network.spawn(member, use())
@@ -404,7 +410,7 @@ async def test_a_ring_that_changes_its_identity_ends_the_context(network):
         return view.ring(identity="name" if view.version > 1 else None)
 
     with pytest.raises(rapid.SettingsError, match="identity"):
-        async with rapid.shards(member, 1, lambda *_: asyncio.Event().wait(), ring=ring):
+        async with rapid.shards(member, 1, lambda *_: asyncio.Event().wait(), name="", ring=ring):
             await asyncio.sleep(10)
 
 
@@ -440,17 +446,3 @@ def test_a_shard_follows_its_name_to_a_new_address_in_one_view():
     choose.fix_identity(view)
     assert choose(view, [0]) == {0: Endpoint("host", 1)}
     assert choose(replace(view, members=(member(2, name="a"),)), [0]) == {0: Endpoint("host", 2)}
-
-
-@virtual
-async def test_a_leader_that_is_cut_off_steps_down(network):
-    members = await network.start(3)
-    await asyncio.sleep(3)
-    [leader] = (one for one in members if one.is_leader())
-    with network.partition(*([one] for one in members)):
-        await network.until(lambda: not leader.is_leader())
-        assert (leader.status.state, leader.is_leader(require_quorum=False)) == (
-            rapid.MemberState.QUORUM_LOST,
-            True,
-        )
-    await network.until(lambda: sum(one.is_leader() for one in members) == 1)

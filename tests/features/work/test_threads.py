@@ -70,7 +70,7 @@ def test_the_leader_calls_the_function_until_the_block_ends(exclusive: bool) -> 
         tokens.clear()
 
     with member() as cluster:
-        with blocking.singleton(cluster, run, exclusive=exclusive) as single:
+        with blocking.singleton(cluster, run, name="", exclusive=exclusive) as single:
             wait_until(lambda: tokens)
             assert single.token == tokens[0] == cluster.view.token
         assert tokens == []
@@ -85,10 +85,10 @@ def test_each_shard_runs_on_one_member_at_a_time(all_drain: bool) -> None:
     drain = work.drain if all_drain else None
     with ExitStack() as stack:
         first = stack.enter_context(member())
-        mine = stack.enter_context(blocking.shards(first, shards, work, drain=work.drain))
+        mine = stack.enter_context(blocking.shards(first, shards, work, name="", drain=work.drain))
         wait_until(lambda: len(mine.running) == len(shards))
         for _ in range(2):
-            with member(first) as other, blocking.shards(other, shards, work, drain=drain) as theirs:
+            with member(first) as other, blocking.shards(other, shards, work, name="", drain=drain) as theirs:
                 wait_until(lambda: theirs.running and len(mine.running) + len(theirs.running) == len(shards))
                 moved = theirs.running
                 assert sorted([*mine.running, *moved]) == list(shards)
@@ -104,9 +104,9 @@ def test_a_function_places_the_shards() -> None:
         return {shard: endpoints[shard % len(endpoints)] for shard in SHARDS}
 
     work = Work()
-    with member() as first, blocking.shards(first, place, work) as mine:
+    with member() as first, blocking.shards(first, place, work, name="") as mine:
         wait_until(lambda: len(mine.running) == len(SHARDS))
-        with member(first) as other, blocking.shards(other, place, work) as theirs:
+        with member(first) as other, blocking.shards(other, place, work, name="") as theirs:
             wait_until(lambda: len(theirs.running) == len(SHARDS) / 2)
             assert {shard % 2 for shard in theirs.running} == {int(other.endpoint > first.endpoint)}
         wait_until(lambda: len(mine.running) == len(SHARDS))
@@ -121,7 +121,7 @@ def test_a_function_that_goes_on_after_the_lease_is_logged_and_counted() -> None
 
     with capture_logs() as logs, member() as first, member(first) as second:
         first.wait_for(2, timeout=10)
-        leader, other = (first, second) if first.is_leader() else (second, first)
+        leader, other = (first, second) if first.view.leader() == first.me else (second, first)
         with blocking.singleton(leader, run, name="") as single:
             wait_until(lambda: single.token)
             other.close()  # without it there is no majority
@@ -138,7 +138,7 @@ def test_a_function_that_raises_is_called_again() -> None:
         calls.append(token)
         raise KeyError("mine")
 
-    with member() as cluster, capture_logs() as logs, blocking.singleton(cluster, run, retry=0.001):
+    with member() as cluster, capture_logs() as logs, blocking.singleton(cluster, run, name="", retry=0.001):
         wait_until(lambda: len(calls) > 2)
     assert any("run again" in entry["event"] for entry in logs)
 
@@ -151,7 +151,7 @@ def test_without_retry_the_block_raises_at_its_end() -> None:
         raise KeyError(shard)
 
     def block(cluster: blocking.Cluster) -> None:
-        with capture_logs() as logs, blocking.shards(cluster, [1], run, retry=None):
+        with capture_logs() as logs, blocking.shards(cluster, [1], run, name="", retry=None):
             wait_until(lambda: any("has failed" in entry["event"] for entry in logs))
 
     with member() as cluster, pytest.raises(KeyError):
@@ -164,7 +164,7 @@ def test_the_blocks_own_error_is_what_is_raised() -> None:
         raise KeyError("of the function")
 
     def block(cluster: blocking.Cluster) -> None:
-        with capture_logs() as logs, blocking.singleton(cluster, run, retry=None):
+        with capture_logs() as logs, blocking.singleton(cluster, run, name="", retry=None):
             wait_until(lambda: any("has failed" in entry["event"] for entry in logs))
             raise IndexError("of the block")
 
@@ -174,20 +174,20 @@ def test_the_blocks_own_error_is_what_is_raised() -> None:
 
 async def test_a_block_on_an_event_loop_is_refused() -> None:
     with pytest.raises(rapid.StateError, match="event loop"):
-        blocking.singleton(member(), lambda *_: None).__enter__()
+        blocking.singleton(member(), lambda *_: None, name="").__enter__()
 
 
 def test_a_block_before_the_start_is_refused() -> None:
     with pytest.raises(rapid.StateError, match="start"):
-        blocking.shards(member(), SHARDS, lambda *_: None).__enter__()
+        blocking.shards(member(), SHARDS, lambda *_: None, name="").__enter__()
 
 
 def test_a_member_of_the_other_kind_is_refused() -> None:
     with pytest.raises(rapid.SettingsError, match=r"rapid\.blocking\.Cluster"):
-        blocking.singleton(rapid.Cluster(ANY), lambda *_: None)  # type: ignore[arg-type]  # on purpose
+        blocking.singleton(rapid.Cluster(ANY), lambda *_: None, name="")  # type: ignore[arg-type]  # on purpose
     asynchronous: list[Any] = [
-        lambda of: rapid.singleton(of, Job()),
-        lambda of: rapid.shards(of, (), Job()),  # type: ignore[arg-type, type-var]  # it is refused
+        lambda of: rapid.singleton(of, Job(), name=""),
+        lambda of: rapid.shards(of, (), Job(), name=""),  # type: ignore[arg-type, type-var]  # it is refused
     ]
     for block in asynchronous:
         with pytest.raises(rapid.SettingsError, match=r"rapid\.blocking"):
@@ -199,11 +199,11 @@ import os
 from rapid import Settings, StateError, blocking
 
 with blocking.Cluster("127.0.0.1:0", settings=Settings.local()) as cluster:
-    with blocking.singleton(cluster, lambda token, stop: stop.wait()):
+    with blocking.singleton(cluster, lambda token, stop: stop.wait(), name=""):
         child = os.fork()
         if child == 0:
             try:
-                blocking.singleton(cluster, print).__enter__()
+                blocking.singleton(cluster, print, name="").__enter__()
             except StateError as error:
                 assert "fork" in str(error), error
     if child == 0:
@@ -234,7 +234,9 @@ def test_a_handler_that_does_not_return_costs_no_state_and_its_caller_gets_an_er
             woken.set()
             return b"kept"
 
-        return blocking.singleton(cluster, handle=handle, save=save, restore=restored.append, oldest=True)
+        return blocking.singleton(
+            cluster, name="", handle=handle, save=save, restore=restored.append, oldest=True
+        )
 
     with ThreadPoolExecutor() as pool, ExitStack() as stack:
         stack.callback(woken.set)
@@ -262,9 +264,9 @@ def test_a_handler_may_finish_within_the_budget_although_its_caller_has_left() -
     settings = Settings.local(lease=2, stop_timeout=60)
     with ThreadPoolExecutor() as pool, blocking.Cluster(ANY, settings=settings) as owner:
         with (
-            blocking.singleton(owner, handle=handle),
+            blocking.singleton(owner, name="", handle=handle),
             member(owner, lease=2) as caller,
-            blocking.singleton(caller) as single,
+            blocking.singleton(caller, name="") as single,
         ):
             pool.submit(single.call, b"", None)
             wait_until(began.is_set)

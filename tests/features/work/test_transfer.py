@@ -131,7 +131,7 @@ async def test_a_large_state_fills_a_slow_link(network):
 async def test_a_failover_does_not_wait_for_the_drain_of_another_block(network, silent):
     held, client = await start_service(network)
     first, _, victim = held
-    export = Held(network, first, rapid.singleton(first, forever, drain=forever))
+    export = Held(network, first, rapid.singleton(first, forever, name="", drain=forever))
     await network.until(lambda: export.block.token)
     ending = asyncio.create_task(export.end())
     await asyncio.sleep(1)
@@ -148,7 +148,7 @@ async def test_a_failover_does_not_wait_for_a_former_owner_that_has_handed_off(n
     """The survivors have just lost shards to the victim, and no view has been settled since."""
     held, client = await start_service(network, 2)
     first = next(iter(held))
-    export = rapid.singleton(first, forever, drain=forever, handoff_timeout=60)
+    export = rapid.singleton(first, forever, name="", drain=forever, handoff_timeout=60)
     export = Held(network, first, export)
     await network.until(lambda: export.block.token)
     ending = asyncio.create_task(export.end())
@@ -194,7 +194,7 @@ async def test_a_drain_has_a_long_lease_by_default(network):
         drained.append(shard)
 
     (member,) = await network.start(1)
-    async with rapid.shards(member, ["a"], forever, drain=drain) as block:
+    async with rapid.shards(member, ["a"], forever, name="", drain=drain) as block:
         await network.until(lambda: block.running, timeout=100)
     assert drained == ["a"]
 
@@ -252,7 +252,9 @@ async def test_a_deploy_that_adds_or_removes_a_drain_leaves_no_shard_idle(networ
 
     async def start(drains):
         member = await network.add()
-        return Held(network, member, rapid.shards(member, SHARDS, forever, drain=drain if drains else None))
+        return Held(
+            network, member, rapid.shards(member, SHARDS, forever, name="", drain=drain if drains else None)
+        )
 
     old = await start(old_drains)
     await network.until(lambda: old.block and len(old.block.running) == SHARDS)

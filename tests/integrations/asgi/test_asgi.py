@@ -51,7 +51,9 @@ class Replica:
         self.app = FastAPI(lifespan=self._live)
         options.pop("routes", lambda _: None)(self)
         options |= {"key": "/t/{key}", "shards": 2, "even": True, "body_limit": 1000}
-        self.app.add_middleware(ShardMiddleware, save=self._save, restore=self._restore, **options)
+        self.app.add_middleware(
+            ShardMiddleware, name="http", save=self._save, restore=self._restore, **options
+        )
         self._add_routes(self.app)
         transport = httpx2.ASGITransport(self._serve, raise_app_exceptions=False)
         self.client = httpx2.AsyncClient(transport=transport, base_url="http://balancer")
@@ -221,7 +223,9 @@ async def test_the_status_says_whether_a_failed_request_may_have_run(rapid_netwo
     ],
 )
 def test_a_template_finds_the_key(template: str, path: str, root: str, key: str | None) -> None:
-    assert ShardMiddleware(FastAPI(), key=template)._key({"path": path, "root_path": root}) == key
+    assert (
+        ShardMiddleware(FastAPI(), name="http", key=template)._key({"path": path, "root_path": root}) == key
+    )
 
 
 @pytest.mark.parametrize(
@@ -239,12 +243,12 @@ def test_a_template_finds_the_key(template: str, path: str, root: str, key: str 
 def test_a_wrong_argument_is_named(wrong: dict[str, Any]) -> None:
     arguments: dict[str, Any] = {"key": "/t/{key}"} | wrong
     with pytest.raises(rapid.SettingsError, match=f"^{next(iter(wrong))}"):
-        ShardMiddleware(FastAPI(), **arguments)
+        ShardMiddleware(FastAPI(), name="http", **arguments)
 
 
 def test_a_missing_cluster_or_lifespan_is_named() -> None:
     app = FastAPI()
-    app.add_middleware(ShardMiddleware, key="/t/{key}")
+    app.add_middleware(ShardMiddleware, name="http", key="/t/{key}")
     with pytest.raises(rapid.StateError, match="enable the server's lifespan"):
         TestClient(app).get("/t/ann")
     with pytest.raises(rapid.StateError, match="found no cluster"), TestClient(app):

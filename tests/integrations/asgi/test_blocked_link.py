@@ -13,7 +13,7 @@ from rapid.integrations.fastapi import CurrentCluster, lifespan
 
 def create_app(member):
     app = FastAPI(lifespan=lifespan(member))
-    app.add_middleware(ShardMiddleware, key="/keys/{key}", timeout=120)
+    app.add_middleware(ShardMiddleware, name="http", key="/keys/{key}", timeout=120)
 
     @app.get("/keys/{key}")
     async def find_owner(cluster: CurrentCluster) -> str:

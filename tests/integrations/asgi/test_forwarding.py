@@ -409,12 +409,12 @@ def typed_application():
 def test_a_key_follows_the_type_of_its_route(template, path, key):
     kind = "websocket" if path.endswith("socket") else "http"
     scope = {"type": kind, "method": "GET", "path": f"/api{path}", "root_path": "/api"}
-    assert ShardMiddleware(typed_application(), key=template)._key(scope) == key
+    assert ShardMiddleware(typed_application(), name="http", key=template)._key(scope) == key
 
 
 def test_an_unknown_converter_is_refused():
     with pytest.raises(rapid.SettingsError, match="unknown converter 'path'"):
-        ShardMiddleware(FastAPI(), key="/u/{id:path}")
+        ShardMiddleware(FastAPI(), name="http", key="/u/{id:path}")
 
 
 @pytest.mark.parametrize("stream", [None, accepts_events])

@@ -18,7 +18,7 @@ async def start(network, directory, module, paths, cluster_name="", **options):
     seeds = rapid.discovery.directory(directory)
     cluster = rapid.Cluster(network.address(), seeds=seeds, cluster_name=cluster_name)
     app, router = FastAPI(lifespan=lifespan(lambda: cluster)), APIRouter()
-    app.add_middleware(ShardMiddleware, key="/rooms/{room}", **options)
+    app.add_middleware(ShardMiddleware, key="/rooms/{room}", **{"name": "http", **options})
 
     async def endpoint(): ...
 

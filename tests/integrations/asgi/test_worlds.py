@@ -55,7 +55,10 @@ class World:
             await send({"type": f"lifespan.{stage}.complete"})
 
     async def serve(self, cluster):
-        app, state = ShardMiddleware(self.application, key="/{room}", shards=4), {"rapid_cluster": cluster}
+        app, state = (
+            ShardMiddleware(self.application, name="http", key="/{room}", shards=4),
+            {"rapid_cluster": cluster},
+        )
         orders, answers = asyncio.Queue(), asyncio.Queue()
         orders.put_nowait({"type": "lifespan.startup"})
         async with asyncio.TaskGroup() as tasks:

@@ -108,7 +108,7 @@ def test_a_context_ends_while_its_job_hangs(kind, monkeypatch):
     with blocking.Cluster("127.0.0.1:0", settings=Settings.local()) as cluster:
         create = {
             "schedule": lambda: blocking.schedule(cluster, hang, name="hang", every=1, handoff_timeout=0.1),
-            "singleton": lambda: blocking.singleton(cluster, hang, exclusive=False, grace=0.1),
+            "singleton": lambda: blocking.singleton(cluster, hang, name="", exclusive=False, grace=0.1),
             "locks": lambda: blocking.locks(cluster),
         }
         with create[kind]() as context:

@@ -53,7 +53,7 @@ async def with_work(end):
         end()
 
     async with rapid.Cluster("127.0.0.1:0", **OPTIONS, metadata={"role": "a"}) as cluster:
-        async with rapid.singleton(cluster, job, role="a"):
+        async with rapid.singleton(cluster, job, name="", role="a"):
             await asyncio.sleep(30)
 
 

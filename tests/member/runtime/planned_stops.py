@@ -50,7 +50,7 @@ class Service:
         async def drain(shard, token):
             await asyncio.sleep(self.drain)
 
-        async with rapid.shards(cluster, list(SHARDS), run, drain=drain if self.drain else None):
+        async with rapid.shards(cluster, list(SHARDS), run, name="", drain=drain if self.drain else None):
             await asyncio.Future()
 
     async def stop(self, address, way):

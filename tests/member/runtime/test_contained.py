@@ -222,7 +222,7 @@ async def test_what_a_singleton_runs_may_raise_anything(network: Any, error: typ
 
     async with Cluster(network.address(), settings=LOCAL, bootstrap_expect=1) as cluster:
         with capture_logs() as logs:
-            async with rapid.singleton(cluster, run, retry=0.001):
+            async with rapid.singleton(cluster, run, name="", retry=0.001):
                 await until(lambda: calls == 3)
         events = [line["event"] for line in logs if line["event"] != "view changed"]  # for the offer
         assert events == ["a singleton failed and is run again"] * 2
@@ -233,7 +233,7 @@ async def test_a_singletons_condition_that_raises_is_raised_from_its_block() -> 
 
         async def hold() -> None:
             async with rapid.singleton(
-                cluster, raising_later(ValueError), where=raising(asyncio.CancelledError)
+                cluster, raising_later(ValueError), name="", where=raising(asyncio.CancelledError)
             ):
                 await asyncio.sleep(60)
 

@@ -160,7 +160,7 @@ async def test_an_offer_of_work_is_no_update_of_the_member(network):
     [member] = await network.start(1)
     updated = []
     member.watch(updated=updated.append)
-    async with rapid.shards(member, 1, lambda *_: asyncio.Event().wait()):
+    async with rapid.shards(member, 1, lambda *_: asyncio.Event().wait(), name=""):
         await asyncio.sleep(1)
         assert (bool(member.view.offers), updated) == (True, [])
 

@@ -134,7 +134,7 @@ def test_the_exit_of_an_async_singleton_without_a_lease_waits_for_its_clean_up()
             await asyncio.sleep(100)
 
     async def main(network):
-        async with rapid.singleton(await network.add(), run, exclusive=False, grace=3):
+        async with rapid.singleton(await network.add(), run, name="", exclusive=False, grace=3):
             await asyncio.sleep(1)
             began = network.now
         assert network.now - began == pytest.approx(100, abs=0.1)

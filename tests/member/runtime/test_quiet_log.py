@@ -50,7 +50,7 @@ class Service:
             self.network.spawn(address, self._work(member))
 
     async def _work(self, member):
-        async with rapid.shards(member, 4, lambda *_: asyncio.Future()):
+        async with rapid.shards(member, 4, lambda *_: asyncio.Future(), name=""):
             await asyncio.Future()
 
     def _is_whole(self):

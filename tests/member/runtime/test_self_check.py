@@ -160,7 +160,7 @@ def test_a_long_hand_off_or_owning_nothing_makes_no_member_unready(voters):
         async def run(*_):
             await asyncio.Event().wait()
 
-        async with rapid.shards(cluster, 3, run, drain=drain, handoff_timeout=90):
+        async with rapid.shards(cluster, 3, run, name="", drain=drain, handoff_timeout=90):
             await run()
 
     async def main(network):
@@ -245,7 +245,7 @@ def test_a_new_cluster_leaves_no_trace_of_the_lost_quorum(way):
 @pytest.mark.slow
 def test_an_outranked_member_is_ready_only_if_it_has_no_exclusive_work(printed):
     async def app(cluster):
-        async with rapid.shards(cluster, 4, lambda *_: asyncio.Event().wait()):
+        async with rapid.shards(cluster, 4, lambda *_: asyncio.Event().wait(), name=""):
             await asyncio.Event().wait()
 
     async def main(network):

@@ -133,7 +133,7 @@ async def enter_shards(cluster, stack):
         running.set()
         await serve()
 
-    await stack.enter_async_context(rapid.shards(cluster, 4, run))
+    await stack.enter_async_context(rapid.shards(cluster, 4, run, name=""))
     await running.wait()
 
 
@@ -150,7 +150,7 @@ async def enter_both(cluster, stack):
 
 async def enter_other_features(cluster, stack):
     await stack.enter_async_context(rapid.messages(cluster, "a", lambda *_: None))
-    await stack.enter_async_context(rapid.singleton(cluster, lambda _: serve()))
+    await stack.enter_async_context(rapid.singleton(cluster, lambda _: serve(), name=""))
     await stack.enter_async_context(rapid.schedule(cluster, lambda *_: asyncio.sleep(0), every=1, name="a"))
     locks = await stack.enter_async_context(rapid.locks(cluster))
     async with locks.hold("a"):
@@ -309,7 +309,7 @@ async def test_a_cancel_scope_of_anyio_lets_the_work_drain(network):
     with anyio.CancelScope() as scope:
         async with (
             rapid.Cluster(network.address(), seeds=[survivor.endpoint]) as cluster,
-            rapid.shards(cluster, 1, run, drain=drain),
+            rapid.shards(cluster, 1, run, name="", drain=drain),
         ):
             await serve()
     assert steps == ["drained"]
@@ -347,7 +347,7 @@ async def test_a_cancelled_task_of_a_shard_ends_and_the_work_goes_on(network, fa
             raise OSError
         await serve()
 
-    async with rapid.shards(await network.add(), 1, run, retry=5):
+    async with rapid.shards(await network.add(), 1, run, name="", retry=5):
         await network.until(lambda: tasks)
         began = network.now
         tasks[0].cancel()

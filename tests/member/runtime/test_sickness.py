@@ -55,7 +55,7 @@ async def run_shards(stack, members):
 
         # this ring does not skip sick members by itself
         block = rapid.shards(
-            member, range(12), run, ring=lambda view: rapid.HashRing(view.members), even=True
+            member, range(12), run, name="", ring=lambda view: rapid.HashRing(view.members), even=True
         )
         await stack.enter_async_context(block)
     await asyncio.sleep(10)
@@ -128,7 +128,7 @@ async def test_a_member_starts_sick_until_its_first_pass(network, others):
     service, seen = Service(False), []
     member = await network.add(self_check=service.check)
     assert member.me.sick
-    assert not member.is_leader()
+    assert member.view.leader() is None
     member.subscribe(seen.append)
     service.answer = True
     await asyncio.sleep(2.5)

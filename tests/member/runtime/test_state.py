@@ -139,7 +139,7 @@ async def test_a_restarted_member_has_no_quorum_until_the_others_answer(tmp_path
     first = await member(a.endpoint, tmp_path / "a")
     changes: list[rapid.Change] = []
     first.subscribe(changes.append)
-    async with rapid.singleton(first, run):
+    async with rapid.singleton(first, run, name=""):
         await until(lambda: first.status.state == "quorum_lost")
         await asyncio.sleep(0.5)
         assert not ran
@@ -310,7 +310,7 @@ async def test_exclusive_work_has_ended_when_the_next_process_can_go_on_with_the
         await asyncio.sleep(0.2)
 
     async def serve(cluster: Cluster) -> None:
-        async with rapid.shards(cluster, ["x"], run, drain=drain):
+        async with rapid.shards(cluster, ["x"], run, name="", drain=drain):
             await asyncio.Event().wait()
 
     async with Cluster(network.address(), settings=LOCAL, state=tmp_path / "state") as cluster:

@@ -14,19 +14,13 @@ async def test_a_member_from_its_making_to_its_end() -> None:
     cluster = Cluster(ANY, settings=LOCAL, metadata={"role": "web"})
     assert cluster.status == MemberStatus(MemberState.JOINING, None)
     assert cluster.me is None
-    assert not cluster.is_leader()
     async with cluster:
         assert cluster.status == MemberStatus(MemberState.HEALTHY, cluster.view)
         me = cluster.me
         assert me is not None
         assert (me.endpoint, me.node_id, me.metadata) == (cluster.endpoint, cluster.node_id, {"role": "web"})
-        assert cluster.is_leader()
-        assert cluster.is_leader(role="web", name="reports")
-        assert not cluster.is_leader(role="db")
-        assert not cluster.is_leader(where=lambda member: member != me)
     assert cluster.status == MemberStatus(MemberState.CLOSED, cluster.view)
     assert cluster.me is None
-    assert not cluster.is_leader()
 
 
 async def test_the_text_of_a_member_is_its_address_and_state() -> None:
@@ -43,9 +37,9 @@ async def test_exactly_one_member_is_the_leader() -> None:
         Cluster(ANY, seeds=[a.endpoint], settings=LOCAL) as b,
     ):
         await a.wait_for(2, timeout=10)
-        assert [a.is_leader(), b.is_leader()].count(True) == 1
+        assert None not in (a.me, b.me)
         a._feed.publish(Evicted(a.view.cluster_id, 3, rejoining=True))
-        assert (a.me, a.is_leader()) == (None, False)
+        assert a.me is None
 
 
 async def test_who_is_removed_still_has_its_metadata() -> None:

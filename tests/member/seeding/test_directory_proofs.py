@@ -38,7 +38,7 @@ class Shop:
 
     async def app(self, cluster):
         if self.kind == "singleton":
-            async with rapid.singleton(cluster, lambda _: self.work(cluster, cluster.lease)):
+            async with rapid.singleton(cluster, lambda _: self.work(cluster, cluster.lease), name=""):
                 await asyncio.Future()
         async with rapid.locks(cluster) as locks:
             with suppress(rapid.StateError):

@@ -74,7 +74,7 @@ async def test_a_witness_uses_a_slow_answer_that_its_wait_allows(network, zone, 
         terms.append(token)
         await work(shard, token)
 
-    async with rapid.shards(members[0], 1, record):
+    async with rapid.shards(members[0], 1, record, name=""):
         await asyncio.sleep(2 * wait)
         zone.delay = delay
         await asyncio.sleep(3 * wait)
@@ -104,7 +104,7 @@ async def test_only_exclusive_work_or_a_missing_seed_needs_frequent_lookups(netw
     members = await start_three(network, zone)
     await asyncio.sleep(240)
     assert await count_lookups(zone, 120) <= 3 * 120 / 10
-    async with rapid.shards(members[0], 1, work):
+    async with rapid.shards(members[0], 1, work, name=""):
         assert await count_lookups(zone, 1) >= 3, "each member looks before the first lease"
         assert await count_lookups(zone, 20) >= 3 * 10
     await network.crash(members[2])

@@ -144,7 +144,7 @@ async def run(options: argparse.Namespace) -> None:
         rapid.Cluster(options.listen, seeds=options.seed, bootstrap_expect=1, tls=False) as cluster,
         rapid.locks(cluster)
         if options.file
-        else rapid.shards(cluster, SHARDS, even=True, **functions) as block,
+        else rapid.shards(cluster, SHARDS, name="", even=True, **functions) as block,
     ):
         if options.file:
             block = UnderLocks(options.file, block, limit=2 if options.bug == "two-holders" else 1)

@@ -62,8 +62,10 @@ async def main(options, further_work=lambda cluster: nullcontext()):
     record("bound", endpoint=str(await cluster.bind()), library=str(Path(rapid.__file__).parents[1]))
     async with (
         cluster,
-        rapid.shards(cluster, SHARDS, work),
-        rapid.singleton(cluster, lambda token: work(SINGLETON, token), exclusive=True),  # not 0.12's default
+        rapid.shards(cluster, SHARDS, work, name=""),
+        rapid.singleton(
+            cluster, lambda token: work(SINGLETON, token), name="", exclusive=True
+        ),  # not 0.12's default
         further_work(cluster),
     ):
         ending = asyncio.Event()

@@ -26,7 +26,7 @@ async def main(plan):
     settings = rapid.Settings.local(**plan["settings"])
     async with (
         rapid.Cluster(plan["listen"], seeds=[plan["seed"]], settings=settings, tls=tls) as cluster,
-        rapid.singleton(cluster, job),
+        rapid.singleton(cluster, job, name=""),
     ):
         cluster.subscribe(lambda change: isinstance(change, rapid.Evicted) and say("evicted:", change.reason))
         while line := await asyncio.to_thread(sys.stdin.readline):

@@ -26,7 +26,7 @@ async def main():
         if os.fork() == 0:  # a child that outlives its parent must not keep the lock
             sys.stdin.read()
             os._exit(0)
-        async with rapid.singleton(cluster, work):
+        async with rapid.singleton(cluster, work, name=""):
             await asyncio.Future()
 
 asyncio.run(main())

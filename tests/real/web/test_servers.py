@@ -22,7 +22,7 @@ from rapid.integrations.fastapi import lifespan
 
 seeds = rapid.discovery.directory("~/members")
 app = FastAPI(lifespan=lifespan(lambda: rapid.Cluster("127.0.0.1:0", seeds=seeds)))
-app.add_middleware(ShardMiddleware, key="/rooms/{room}")
+app.add_middleware(ShardMiddleware, name="http", key="/rooms/{room}")
 
 @app.websocket("/rooms/{room}/{how}")
 async def room(client: WebSocket, how: str):

@@ -203,7 +203,7 @@ class Counters(Program):
     async def run(self, cluster):
         guide = defined_by("leaders-and-shards.md", "async def save")
         functions = {"handle": guide["add"], "save": guide["save"], "restore": guide["restore"]}
-        async with rapid.shards(cluster, 8, **functions) as self.local[cluster.endpoint]:
+        async with rapid.shards(cluster, 8, **{"name": "", **functions}) as self.local[cluster.endpoint]:
             await asyncio.Future()
 
     async def use(self):

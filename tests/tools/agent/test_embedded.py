@@ -322,7 +322,9 @@ async def test_a_search_finds_an_item_beyond_the_sample_and_among_many_that_cont
 
     async with AsyncExitStack() as stack:
         a = await join(stack)
-        await stack.enter_async_context(rapid.shards(a, [*(f"T{n}" for n in range(1, 150)), "T"], idle))
+        await stack.enter_async_context(
+            rapid.shards(a, [*(f"T{n}" for n in range(1, 150)), "T"], idle, name="")
+        )
         locks = await stack.enter_async_context(rapid.locks(a))
         await stack.enter_async_context(locks.hold("t149"))
         url = await stack.enter_async_context(Admin(a).serve("127.0.0.1:0"))

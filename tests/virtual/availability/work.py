@@ -17,7 +17,10 @@ class Workers:
 
     async def work(self, cluster):
         self.clusters[str(cluster.endpoint)] = cluster
-        async with rapid.locks(cluster) as locks, rapid.shards(cluster, 8, lambda *_: asyncio.Event().wait()):
+        async with (
+            rapid.locks(cluster) as locks,
+            rapid.shards(cluster, 8, lambda *_: asyncio.Event().wait(), name=""),
+        ):
             while True:
                 with suppress(rapid.LeaseLost, rapid.WaitTimeout):
                     # a new name, because only a grant shows that the grantor works

@@ -38,7 +38,7 @@ class Replicas:
                 ) as one:
                     self.members[address] = one
                     if works:
-                        async with rapid.singleton(one, work):
+                        async with rapid.singleton(one, work, name=""):
                             await asyncio.Event().wait()
                     await asyncio.Event().wait()
 

@@ -19,7 +19,7 @@ class Service:
             finally:
                 del self.owners[shard]
 
-        async with rapid.shards(cluster, SHARDS, work), rapid.locks(cluster) as self.locks[cluster]:
+        async with rapid.shards(cluster, SHARDS, work, name=""), rapid.locks(cluster) as self.locks[cluster]:
             await asyncio.Event().wait()
 
     async def start(self, count, **options):

@@ -83,7 +83,7 @@ async def run_shards_and_schedule(cluster):
         pass
 
     async with (
-        rapid.shards(cluster, 12, idle, even=True),
+        rapid.shards(cluster, 12, idle, name="", even=True),
         rapid.schedule(cluster, do_nothing, name="idle", every=8),
     ):
         await idle()

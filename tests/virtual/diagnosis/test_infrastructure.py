@@ -108,7 +108,7 @@ async def name_server_of_a_witness_goes_down(scene):
         working.set()
         await asyncio.Event().wait()
 
-    await scene.stack.enter_async_context(rapid.shards(member, 1, work))
+    await scene.stack.enter_async_context(rapid.shards(member, 1, work, name=""))
     await until(working.is_set, within=60)
     await until(lambda: not member.status.work_blocked)
     scene.lines.clear()  # a new cluster has waited for its witness
@@ -168,7 +168,7 @@ async def disk_is_slow(scene):
         time.sleep(delays.pop() if delays else 0)
         save(file, state)
 
-    await scene.stack.enter_async_context(rapid.shards(member, 1, work))
+    await scene.stack.enter_async_context(rapid.shards(member, 1, work, name=""))
     await until(working.is_set, within=60)
     scene.monkeypatch.setattr(StateFile, "save", save_slowly)
     await member.update(metadata={"cause": "a write"})

@@ -365,7 +365,7 @@ async def test_a_busy_lock_needs_no_remedy(network, held):
 @virtual
 async def test_no_worker_names_the_sickness_when_all_members_are_sick(network):
     async def app(cluster):
-        async with rapid.singleton(cluster, idle):
+        async with rapid.singleton(cluster, idle, name=""):
             await idle()
 
     member = await network.add(app=app, self_check=lambda: False)
@@ -382,7 +382,7 @@ async def test_no_worker_and_work_fails(network):
 
     async def app(cluster):
         async with rapid.singleton(
-            cluster, run, exclusive=True, where=lambda member: "role" in member.metadata
+            cluster, run, name="", exclusive=True, where=lambda member: "role" in member.metadata
         ):
             await idle()
 

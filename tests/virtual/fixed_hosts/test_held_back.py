@@ -28,7 +28,7 @@ class Shop:
 
         options = {"votes": False} if address == self.worker else {"bootstrap_expect": 2}
         cluster = self.members[address] = rapid.Cluster(address, seeds=self.seeds, **options)
-        async with cluster, rapid.singleton(cluster, job):
+        async with cluster, rapid.singleton(cluster, job, name=""):
             await asyncio.Event().wait()
 
     async def start(self):

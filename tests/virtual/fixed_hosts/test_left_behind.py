@@ -30,7 +30,7 @@ async def test_workers_that_have_lost_their_seed_stay_stopped(network, listed, l
 
         async with (
             rapid.Cluster(address, seeds=look_up, bootstrap_expect=1) as one,
-            rapid.singleton(one, job),
+            rapid.singleton(one, job, name=""),
         ):
             await asyncio.Event().wait()
 
@@ -65,7 +65,10 @@ async def test_a_member_left_behind_in_an_ended_cluster_does_not_interrupt_the_n
         await asyncio.Event().wait()
 
     async def program(address):
-        async with rapid.Cluster(address, seeds=[seed], bootstrap_expect=1) as one, rapid.singleton(one, job):
+        async with (
+            rapid.Cluster(address, seeds=[seed], bootstrap_expect=1) as one,
+            rapid.singleton(one, job, name=""),
+        ):
             await asyncio.Event().wait()
 
     def has_joined(address):

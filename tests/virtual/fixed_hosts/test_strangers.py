@@ -33,7 +33,7 @@ class Service:
                 self.running.remove(shard)
 
         cluster = self.clusters[address] = rapid.Cluster(address, seeds=self.look_up, bootstrap_expect=1)
-        async with cluster, rapid.shards(cluster, SHARDS, work):
+        async with cluster, rapid.shards(cluster, SHARDS, work, name=""):
             await asyncio.Event().wait()
 
     def works(self):

@@ -204,7 +204,7 @@ class Deployment:
         pod.started_at = self.network.now
         async with cluster:
             pod.joined_at = self.network.now
-            async with rapid.shards(cluster, SHARDS, work):
+            async with rapid.shards(cluster, SHARDS, work, name=""):
                 if pod.is_broken or self.fails_to_start:
                     await asyncio.sleep(self.random.uniform(0, 3))
                     raise KeyError("DATABASE_URL")

@@ -64,7 +64,7 @@ class Service:
 
         async with (
             rapid.Cluster(address, seeds=self.seeds) as self.clusters[address],
-            rapid.shards(self.clusters[address], SHARDS, work),
+            rapid.shards(self.clusters[address], SHARDS, work, name=""),
             rapid.schedule(self.clusters[address], job, name="report", every=2),
         ):
             await asyncio.Event().wait()

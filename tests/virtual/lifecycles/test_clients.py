@@ -120,7 +120,7 @@ async def test_a_client_sees_each_view_of_the_servers_through_a_rolling_restart(
     await asyncio.sleep(1)
     assert len(seen) > 27
     assert seen == expected
-    assert (client.me, client.endpoint.port, client.is_leader()) == (None, 0, False)
+    assert (client.me, client.endpoint.port) == (None, 0)
 
 
 @virtual

@@ -38,7 +38,7 @@ class Rollout:
                 address, seeds=seeds, cluster_name=name, bootstrap_expect=1, **self._options
             )
             with suppress(rapid.JoinError):
-                async with cluster, rapid.shards(cluster, SHARDS, work):
+                async with cluster, rapid.shards(cluster, SHARDS, work, name=""):
                     await asyncio.Event().wait()
 
         for address in addresses:

@@ -170,7 +170,7 @@ async def a_member_without_a_witness_clears_nobody(network):
     seeds = discovery.witness(discovery.static([old.endpoint, address]), wait=14)
     async with (
         rapid.Cluster(address, seeds=seeds, cluster_name="shop") as new,
-        rapid.singleton(new, lambda token: asyncio.Event().wait()),
+        rapid.singleton(new, lambda token: asyncio.Event().wait(), name=""),
     ):
         await asyncio.sleep(13)
         assert not new.work[0].running, "it was cleared early"
@@ -197,7 +197,7 @@ async def an_outranked_cluster_asks_again_before_it_works(network):
             return lists[address]
 
         cluster = rapid.Cluster(address, seeds=discovery.witness(look_up, wait=14), cluster_name="shop")
-        async with cluster, rapid.singleton(cluster, lambda token: asyncio.Event().wait()):
+        async with cluster, rapid.singleton(cluster, lambda token: asyncio.Event().wait(), name=""):
             members[address] = cluster
             await asyncio.Event().wait()
 

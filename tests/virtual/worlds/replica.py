@@ -124,9 +124,9 @@ class Replica:
         options |= {"name": spec.name, "handoff_timeout": spec.handoff_timeout}
         options["cancel_tasks"] = spec.body is works_in_a_callback
         if spec.shards:
-            block = rapid.shards(self.cluster, spec.shards, even=spec.even, **options)
+            block = rapid.shards(self.cluster, spec.shards, even=spec.even, **{"name": "", **options})
         else:
-            block = rapid.singleton(self.cluster, **options)
+            block = rapid.singleton(self.cluster, **{"name": "", **options})
         return block
 
     # the functions of its blocks

@@ -19,7 +19,9 @@ async def idle(*_):
 @pytest.mark.parametrize("case", ["blocked", "suspended", "ended", "tolerated"])
 def test_only_a_blocked_loop_of_an_open_block_hangs(block, case):
     async def app(cluster):
-        tolerant = rapid.singleton(cluster, idle, hung_after=60) if case == "tolerated" else nullcontext()
+        tolerant = (
+            rapid.singleton(cluster, idle, name="", hung_after=60) if case == "tolerated" else nullcontext()
+        )
         async with tolerant, BLOCKS[block](cluster):
             await asyncio.sleep(1 if case == "ended" else 100)
 

@@ -171,7 +171,7 @@ def work_until_sigterm(member=None):
         stop.wait()
         print("stopped")
 
-    with member or create_member() as cluster, blocking.singleton(cluster, run):
+    with member or create_member() as cluster, blocking.singleton(cluster, run, name=""):
         list(cluster.views())
 
 

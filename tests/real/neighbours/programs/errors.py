@@ -124,9 +124,9 @@ def create_app(layout, folder, states, timed_out):
     tool.instrument(app)
     options = {"key": "/users/{key}", "shards": 2, "even": True, "timeout": 5}
     if layout == "wrapped":
-        app = ShardMiddleware(app, **options)
+        app = ShardMiddleware(app, name="http", **options)
     else:
-        app.add_middleware(ShardMiddleware, **options)
+        app.add_middleware(ShardMiddleware, name="http", **options)
 
     async def run(scope, receive, send):
         if scope["type"] == "lifespan":

@@ -23,7 +23,7 @@ LISTEN, *SEEDS = sys.argv[1:]
 SETTINGS = rapid.Settings(lease=os.environ.get("LEASE", "2s"))
 
 app = FastAPI(lifespan=lifespan(lambda: rapid.Cluster(LISTEN, seeds=SEEDS, settings=SETTINGS)))
-app.add_middleware(ShardMiddleware, key="/tenants/{tenant}", timeout=100)
+app.add_middleware(ShardMiddleware, name="http", key="/tenants/{tenant}", timeout=100)
 
 
 @app.get("/tenants/{tenant}")
@@ -59,7 +59,7 @@ async def handlers():
     async with (
         rapid.Cluster("127.0.0.1:0") as cluster,
         rapid.messages(cluster, "orders", handle) as peers,
-        rapid.shards(cluster, 1, handle=handle) as shards,
+        rapid.shards(cluster, 1, name="", handle=handle) as shards,
     ):
         for send, kind in ((partial(shards.call, 0), b"shard"), (partial(peers.call, cluster.me), b"call")):
             await send(b"name")

@@ -100,7 +100,9 @@ class Worker:
                 return rapid.schedule(cluster, self._tick, name="_tick", every=3, **options)
         options |= {"handle": self._handle, "save": self._save, "restore": self._restore}
         drain = self._drain if plan.drain else None
-        return rapid.shards(cluster, SHARDS, self._consume, drain=drain, even=plan.even, **options)
+        return rapid.shards(
+            cluster, SHARDS, self._consume, drain=drain, even=plan.even, **{"name": "", **options}
+        )
 
     def _pause(self, *seconds):
         return asyncio.sleep(self.random.choice(seconds))
