@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from signal import SIGTERM
 from typing import Any, Protocol, override
 
 from rapid.cluster import Cluster
@@ -66,10 +67,15 @@ class Program:
         await self._network.until(lambda: self._is_started, None)
         return self
 
-    async def _stop(self) -> None:
-        """Stop the program gracefully, as SIGTERM would. This runs in the program's process."""
+    async def _stop(self, handler: object) -> None:
+        """Call the program's handler of SIGTERM, and wait for the program's end. This runs in its process."""
+        try:
+            if callable(handler):
+                handler(SIGTERM, None)
+        except SystemExit, KeyboardInterrupt:
+            if self._task is not None:
+                self._task.cancel()  # as asyncio.run() does
         if self._task is not None:
-            self._task.cancel()
             await asyncio.wait([self._task])
 
     async def _run(self, supervised: bool) -> None:
@@ -153,8 +159,8 @@ class MemberProgram(Program):
         return is_ours and bool(other.options.get("votes", True))
 
     @override
-    async def _stop(self) -> None:
-        await super()._stop()
+    async def _stop(self, handler: object) -> None:
+        await super()._stop(handler)
         if self.cluster is not None:
             with suppress(StateError):  # the app has closed it
                 await self.cluster.__aexit__(None, None, None)

@@ -2,17 +2,21 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextvars import Context
 from datetime import datetime
 from functools import partial
 from math import inf
+from signal import SIG_DFL, SIGTERM
 from typing import Any, overload, override
 
 from rapid._base.arguments import require_bool, require_number
+from rapid._base.concurrency.futures import resolve
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError
 from rapid.settings import Settings
 from rapid.testing.engine.process import Process
+from rapid.testing.engine.signals import leave_at_sigterm
 from rapid.testing.engine.wires import Condition, VirtualHost
 from rapid.testing.faults import ActiveFault
 from rapid.testing.located import Located
@@ -57,10 +61,15 @@ class VirtualFaults(VirtualHosts):
         return fault
 
     async def stop(self, *members: Located, grace: Duration = 30.0) -> ActiveFault:
-        """End programs gracefully, as a deployment does with SIGTERM, and wait for their processes to end.
+        """Send SIGTERM to programs, as a supervisor does, and wait for their processes to end.
 
-        An ``app`` or a launched program is cancelled, and a web server shuts down. The member then hands its
-        work off and leaves, unless it is durable.
+        The signal goes to the handler that the program has set with ``loop.add_signal_handler`` or
+        ``signal.signal``. The process then ends when the program returns; after an ``app``, its member leaves
+        first. A web server shuts down.
+
+        Without a handler, the library hands off the work, halts the program and leaves, so no ``finally``
+        block runs. With ``leave_at_sigterm=False``, the process dies instead. A durable member keeps its
+        seat.
 
         Args:
             members: The members or programs.
@@ -78,7 +87,7 @@ class VirtualFaults(VirtualHosts):
             process = host.process
             try:
                 if not process.is_dead:
-                    _, late = await asyncio.wait([self.spawn(program, program._stop())], timeout=grace)
+                    _, late = await asyncio.wait([self._terminate(program, process)], timeout=grace)
                     if late:
                         self.note(f"kill {host.machine.name}, which has not ended in {grace:g} s")
             finally:
@@ -269,6 +278,18 @@ class VirtualFaults(VirtualHosts):
 
         move(seconds)
         return self._track("jump", [self._host(member)], partial(move, -seconds))
+
+    def _terminate(self, program: Program, process: Process) -> asyncio.Future[None]:
+        """Deliver SIGTERM, and return a future that is done when the process exits or is killed."""
+        if (handler := process.handlers.get(SIGTERM, SIG_DFL)) == SIG_DFL:
+            task = process.enter().create_task(leave_at_sigterm(process), context=Context())
+        else:
+            task = self.spawn(program, program._stop(handler))
+        exited: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        task.add_done_callback(self._check_task)
+        task.add_done_callback(lambda _: resolve(exited, None))
+        process.enter(lambda _: resolve(exited, None))  # a killed process runs no callback of its tasks
+        return exited
 
     def _kill(self, host: VirtualHost, fault: ActiveFault, *, silent: bool) -> None:
         def expire() -> None:

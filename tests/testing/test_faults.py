@@ -200,20 +200,6 @@ async def test_a_stop_hands_the_state_off_and_leaves(network, way) -> None:
     assert "failed=" not in network.timeline()
 
 
-@virtual
-async def test_a_program_that_does_not_stop_is_killed(network) -> None:
-    async def main(address):
-        try:
-            await asyncio.Event().wait()
-        finally:
-            await asyncio.sleep(1000)
-
-    program = network.launch(main)
-    await asyncio.sleep(1)
-    await network.stop(program, grace=5)
-    assert network.now == pytest.approx(6, abs=0.01)
-
-
 async def test_a_partition_in_real_time_ends_by_itself() -> None:
     async with Network() as network:
         a, b = await network.start(2)
