@@ -10,7 +10,7 @@ from .blocks import ROOT, python
     [
         ("fastapi", "def ask_owner", "web"),
         ("grpc", "FollowingChannel", "grpc_replicas"),
-        ("hash-rings", "def locate", "cache"),
+        ("hash-rings", "def repair", "cache"),
         ("hash-rings", "def divide", "scraper"),
     ],
 )

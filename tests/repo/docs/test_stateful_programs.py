@@ -5,6 +5,7 @@ A *program* below wraps a guide's code. ``run`` is one process, ``use`` gives th
 """
 
 import asyncio
+import signal
 from collections import Counter
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
@@ -155,33 +156,30 @@ class Cache(Program):
     KEYS = tuple(f"key{number}" for number in range(30))
 
     async def run(self, cluster):
-        cache = self.local[cluster.endpoint] = cache_example.Cache(cluster)
-        rebalancing = asyncio.create_task(cache.rebalance(self))
-        await cluster.update(metadata={**cluster.me.metadata, "role": "cache"})
-        try:
-            await asyncio.Future()
-        except asyncio.CancelledError:  # as `serve` does, which needs sockets
-            cache.is_stopping = True
-            await cluster.update(metadata={})
-            await rebalancing
-            raise
+        cache = self.local[cluster.endpoint] = cache_example.Cache(cluster, self)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, (stop := asyncio.Event()).set)
+        repairing = asyncio.create_task(cache.repair())
+        await cluster.update(set={"role": "cache"})
+        await stop.wait()
+        cache.is_stopping = True  # as `serve` does, which needs sockets
+        await cluster.update(remove=["role"])
+        await repairing
 
     @asynccontextmanager
-    async def put(self, url, data, headers):
-        yield await self.request("PUT", url, data, headers)
+    async def post(self, url, data):
+        yield await self.request("POST", url, data)
 
-    async def request(self, method, url, data=b"", headers=()):
+    async def request(self, method, url, data=b""):
         async def read():
             return data
 
         host = rapid.Endpoint(url.host.removeprefix("new-"), url.port)
-        request = SimpleNamespace(
-            method=method, match_info={"key": url.name}, query=url.query, headers=headers, read=read
-        )
+        request = SimpleNamespace(method=method, match_info={"key": url.name}, query=url.query, read=read)
+        handle = self.local[host].accept if method == "POST" else self.local[host].handle
         try:
-            return (await self.network.spawn(host, self.local[host].handle(request))).body
+            return (await self.network.spawn(host, handle(request))).body
         except web.HTTPTemporaryRedirect as redirect:
-            return await self.request(method, URL(redirect.location), data, headers)
+            return await self.request(method, URL(redirect.location), data)
         except web.HTTPNotFound, web.HTTPServiceUnavailable:
             return None
 
@@ -193,8 +191,7 @@ class Cache(Program):
         await self.ask_all("PUT", b"old")
 
     async def check(self, event):
-        expected = {b"old"} if event in PLANNED else {None} if event is full_restart else {b"old", None}
-        assert await self.ask_all("GET") == expected
+        assert await self.ask_all("GET") == {None if event is full_restart else b"old"}
         await self.ask_all("PUT", b"new")
         assert await self.ask_all("GET") == {b"new"}
 

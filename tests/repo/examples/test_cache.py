@@ -1,5 +1,6 @@
-"""The cache example keeps its keys through starts and graceful stops, and goes on after an eviction."""
+"""The cache example keeps its keys through starts, stops and kills, and goes on after an eviction."""
 
+import asyncio
 import signal
 import sys
 from contextlib import closing
@@ -72,6 +73,49 @@ async def test_the_keys_outlive_the_process_that_got_them(start, session):
     assert (await second.status(), second.log) == (0, "")
 
 
+async def until_each_has_two_copies(session, urls, value):
+    async def holds(url, key):
+        async with session.get(f"{url}/{key}", allow_redirects=False) as response:
+            return response.status == 200 and await response.text() == f"{key}={value}"
+
+    async def are_there():
+        return all([sum([await holds(url, key) for url in urls]) == 2 for key in KEYS])
+
+    await until(are_there, every=0.1)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+async def test_no_key_is_lost_in_a_rollout_a_scale_in_and_two_kills(start, session):
+    async with (
+        rapid.Cluster("127.0.0.1:0") as seed,
+        rapid.Cluster("127.0.0.1:0", seeds=[seed.endpoint]),  # for a majority
+    ):
+        urls = {}
+
+        async def add(count):
+            started = await asyncio.gather(*(start(seed.endpoint) for _ in range(count)))
+            urls.update((program, url) for program, _, url in started)
+
+        async def end(count, number):
+            for program in (programs := list(urls)[:count]):
+                program.send_signal(number)
+                del urls[program]
+            return [await program.status() for program in programs]
+
+        await add(4)
+        await write(session, next(iter(urls.values())), "kept")
+        for _ in range(4):
+            await add(1)
+            assert await end(1, signal.SIGTERM) == [0]
+        await add(2)
+        assert await end(2, signal.SIGTERM) == [0, 0]
+        for _ in range(2):
+            await until_each_has_two_copies(session, urls.values(), "kept")
+            await end(1, signal.SIGKILL)
+        await until_each_has_two_copies(session, urls.values(), "kept")
+
+
 async def test_a_version_that_is_no_number_is_a_bad_request(start, session):
     *_, url = await start()
     async with session.get(f"{url}/key?version=x") as response:
@@ -89,7 +133,7 @@ async def test_an_evicted_replica_serves_nothing_stale_and_still_hands_off_later
         await write(session, own_url, "old")
         victim.send_signal(signal.SIGSTOP)
         await until(lambda: member.view.size == 2)
-        assert set(await read(session, url)) == {"old", None}
+        assert set(await read(session, url)) == {"old"}
         await write(session, url, "new")
         victim.send_signal(signal.SIGCONT)
         await until(lambda: len(cache.ring_of(member.view).members) == 2)
