@@ -30,27 +30,29 @@ async def greet_others(cluster: rapid.Cluster) -> None:
 
 async def main(listen: str, *seeds: str) -> None:
     async def hello(request: bytes, context: object) -> bytes:
-        return f"{cluster.endpoint} greets {request.decode()}".encode()
+        return f"{cluster.endpoint} greets {request.decode()} in view {cluster.view.version}".encode()
 
     server = grpc.aio.server()
     methods = {"Hello": grpc.unary_unary_rpc_method_handler(hello)}
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Greeter", methods)])
     port = server.add_insecure_port(f"{listen.rpartition(':')[0]}:0")
-    cluster = rapid.Cluster(listen, seeds=seeds, metadata={"grpc": str(port)})
-    # serve before joining and until after leaving, so that each member of a view answers
-    await server.start()
-    try:
-        async with cluster, asyncio.TaskGroup() as tasks:
-            # without a handler, SIGTERM would halt the server before the member has left
-            stop, loop = asyncio.Event(), asyncio.get_running_loop()
-            signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(stop.set))
+    async with rapid.Cluster(listen, seeds=seeds) as cluster:
+        stop, loop = asyncio.Event(), asyncio.get_running_loop()
+        signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(stop.set))
+        # join first, so that handlers can use the view; publish the port once the server answers
+        await server.start()
+        try:
+            await cluster.update(set={"grpc": str(port)})
             print(f"{cluster.endpoint} has joined", flush=True)
-            greeting = tasks.create_task(greet_others(cluster))
-            await stop.wait()
-            greeting.cancel()
-    finally:
-        await asyncio.sleep(1)  # a busy caller sees the new view a moment later
-        await server.stop(grace=5)
+            async with asyncio.TaskGroup() as tasks:
+                greeting = tasks.create_task(greet_others(cluster))
+                await stop.wait()
+                greeting.cancel()
+        finally:
+            with suppress(rapid.WaitTimeout):  # an update needs the quorum
+                await cluster.update(remove=["grpc"], timeout=2)
+            await asyncio.sleep(1)  # a busy caller sees the new view a moment later
+            await server.stop(grace=5)
 
 
 if __name__ == "__main__":
