@@ -12,6 +12,7 @@ from random import Random
 import rapid
 from rapid.testing import VirtualNetwork
 from tests.features.locking.stage import Hold, Stage
+from tests.support.virtual_signals import cancel_at_sigterm
 from tests.virtual.worlds.availability import measure
 from tests.virtual.worlds.bodies import BODIES, SWALLOWING, sleeps, works_in_a_callback
 from tests.virtual.worlds.run import silenced_log
@@ -34,6 +35,7 @@ class World(Stage):
         return self.network.members
 
     async def app(self, cluster):
+        cancel_at_sigterm()
         self.clients[cluster] = [self.network.spawn(cluster, self.run_client(cluster)) for _ in range(2)]
         while True:
             await super().app(cluster)

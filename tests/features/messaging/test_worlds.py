@@ -14,6 +14,7 @@ import pytest
 import rapid
 from rapid._features.messaging.inbox import Inbox
 from rapid.testing import VirtualNetwork, virtual
+from tests.support.virtual_signals import cancel_at_sigterm
 
 FAULTY, CALM = 40.0, 60.0
 """Seconds with faults, and seconds for the consequences."""
@@ -114,6 +115,7 @@ class World:
             await asyncio.sleep(0.25)
 
     async def app(self, cluster):
+        cancel_at_sigterm()
         random = self.network.random
         with suppress(rapid.StateError):  # it has left
             while True:

@@ -6,6 +6,7 @@ from functools import partial
 
 import rapid
 import rapid.testing
+from tests.support.virtual_signals import cancel_at_sigterm
 from tests.virtual.worlds.availability import measure
 
 
@@ -16,6 +17,7 @@ class Workers:
         self.figures = {}
 
     async def work(self, cluster):
+        cancel_at_sigterm()
         self.clusters[str(cluster.endpoint)] = cluster
         async with (
             rapid.locks(cluster) as locks,

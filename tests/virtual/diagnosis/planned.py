@@ -13,6 +13,7 @@ from random import Random
 
 import rapid
 from rapid.testing import VirtualNetwork
+from tests.support.virtual_signals import cancel_at_sigterm
 from tests.virtual.diagnosis.operator import Operator, printed_lines
 from tests.virtual.diagnosis.service import Service, Verdict
 from tests.virtual.lifecycles import events
@@ -76,6 +77,7 @@ async def restart(network, watch):
 
 
 async def busy(cluster):
+    cancel_at_sigterm()
     async with rapid.locks(cluster) as locks:
         while True:
             try:

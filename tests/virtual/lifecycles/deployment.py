@@ -250,7 +250,7 @@ class Deployment:
             pod.program.cancel()
             await asyncio.wait([pod.program], timeout=GRACE)
         elif pod.is_running and (run := pod.cluster._run) is not None:
-            # virtual time has no signals, so this repeats the two steps of rapid._member.process.sigterm
+            # the halt and the leave of rapid._member.process.sigterm, as if no hand-off had finished
             self.network.block(pod.address, GRACE)
             halted = {shard: it for shard, it in self.owners.items() if it[0] is pod}
             for shard in halted:

@@ -9,6 +9,7 @@ from random import Random
 import rapid
 from rapid.testing.deadline import Deadline
 from rapid.testing.nemesis import ALL_KINDS
+from tests.support.virtual_signals import cancel_at_sigterm
 from tests.virtual.worlds.crossed.lasting import LASTING, bound
 from tests.virtual.worlds.crossed.oracle import Oracle, Violation
 from tests.virtual.worlds.crossed.worker import BLOCKS, SHARDS, Worker
@@ -106,6 +107,7 @@ class World:
             raise Violation("programs end", killed[0])
 
     async def _run_program(self, address):
+        cancel_at_sigterm()
         self.starts[address] += 1
         votes = address in self.addresses[: self.plan.voters]
         state = self.folder / self.network.name(address) if votes and self.plan.durable else None
