@@ -5,6 +5,7 @@ FIRST_NAMES = (
     *("Cluster", "View", "Member", "Settings", "TLS"),
     *("shards", "singleton", "schedule", "locks", "messages"),
     *("Changes", "Change", "ViewChange", "ViewGap", "QuorumLost", "QuorumRestored", "Evicted"),
+    *("Disconnected", "Reconnected"),
     *("RejoinDelayed", "RejoinFailed", "OtherClusterFound", "VotersDropped"),
     *("virtual", "VirtualNetwork", "placed_shards", "World"),
 )

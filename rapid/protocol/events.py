@@ -84,6 +84,7 @@ class QuorumLost:
     """This member cannot agree with a majority on the view, or on a change to it.
 
     A member that restarts from a ``state`` file also reports this event, until a majority has answered.
+    A client reports it when the only servers that it reaches have lost their quorum.
 
     The view stops changing and may list failed members, so do not rely on it until the quorum is restored.
     :class:`QuorumRestored` always follows, unless the member is closed first.
@@ -101,6 +102,30 @@ class QuorumRestored:
     Reported when a majority of the unchanged view answers again, or right after the next view. That view may
     come from normal agreement, a rejoin, a move to another cluster, or a forced new cluster.
     """
+
+    version: int
+    """The version of the current view."""
+
+
+@public_value
+@dataclass(frozen=True, slots=True)
+class Disconnected:
+    """This client has found no server with a current view for 5 s. The cluster itself may be healthy.
+
+    The client keeps its last view, which may be outdated, and keeps trying. :class:`Reconnected` always
+    follows, unless the client is closed first.
+    """
+
+    version: int
+    """The version of its last view."""
+    reason: str
+    """The error of each address that it has tried, as text."""
+
+
+@public_value
+@dataclass(frozen=True, slots=True)
+class Reconnected:
+    """This client has a current view again, after a :class:`Disconnected`."""
 
     version: int
     """The version of the current view."""

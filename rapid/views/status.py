@@ -8,10 +8,12 @@ from rapid._base.values import public_value
 from rapid.overlay.member import Endpoint
 from rapid.views.view import (
     Change,
+    Disconnected,
     Evicted,
     OtherClusterFound,
     QuorumLost,
     QuorumRestored,
+    Reconnected,
     RejoinDelayed,
     RejoinFailed,
     View,
@@ -29,6 +31,8 @@ class MemberState(StrEnum):
     """The member is in the view, and a majority of the voters agrees with it."""
     QUORUM_LOST = "quorum_lost"
     """The member cannot reach a majority of the voters, so its view may list failed members."""
+    DISCONNECTED = "disconnected"
+    """The client reaches no server with a current view, so its own may be outdated."""
     EVICTED = "evicted"
     """The cluster has removed the member, and it is joining again."""
     MERGING = "merging"
@@ -54,10 +58,12 @@ class MemberState(StrEnum):
         if self in (MemberState.LEAVING, MemberState.CLOSED):
             return self
         match change:
-            case ViewChange() | ViewGap() | QuorumRestored():
+            case ViewChange() | ViewGap() | QuorumRestored() | Reconnected():
                 return MemberState.HEALTHY
-            case QuorumLost() if self is MemberState.HEALTHY:
+            case QuorumLost() if self in (MemberState.HEALTHY, MemberState.DISCONNECTED):
                 return MemberState.QUORUM_LOST
+            case Disconnected():
+                return MemberState.DISCONNECTED
             case Evicted():
                 return MemberState.EVICTED
             case RejoinFailed():
@@ -106,10 +112,10 @@ class MemberStatus:
     """Human-readable warnings about new files that cannot be used, and the peers whose secret or TLS
     configuration differs. The member stays ready."""
     client: bool = False
-    """Whether this process is a client. It is healthy while it has a current view. Its state is
-    ``quorum_lost`` while no server gives it one, and ``reason`` has each server's error."""
+    """Whether this process is a client. It is healthy while it has a current view. Otherwise its state
+    is ``disconnected`` or ``quorum_lost``, and ``reason`` has each server's error."""
     clients: int = 0
-    """The number of clients that follow the views of this member."""
+    """The number of clients that keep a connection to this member for their views."""
 
     @property
     def is_ready(self) -> bool:

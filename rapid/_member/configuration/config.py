@@ -134,10 +134,13 @@ class Config:
             )
         by_name = [_endpoint("seed_dns", self.seed_dns)] if self.seed_dns and "seeds" not in given else []
         known = by_name if callable(seeds) else seeds
+        needs_port = self.seed_kubernetes or self.seed_command  # their seeds may have only a host
+        if given["client"] and not needs_port:
+            return Endpoint("0.0.0.0", 0)
         if isinstance(seeds, Directory) or (known and all(is_loopback(seed.host) for seed in known)):
             return Endpoint("127.0.0.1", 0)
         host = "::" if any(":" in seed.host for seed in known) else "0.0.0.0"
-        if (not given["votes"] or given["client"]) and not (self.seed_kubernetes or self.seed_command):
+        if not (given["votes"] or needs_port):
             return Endpoint(host, 0)  # it is no seed, and may share its host with one
         if len(ports := {seed.port for seed in known} or {PORT}) > 1:
             raise SettingsError("listen", "missing, and the seeds have different ports; set RAPID_LISTEN")

@@ -46,6 +46,8 @@ class Environment:
     is_virtual = False
     is_dead = False
     """Whether the process was killed. It can be true only for a virtual process in a test."""
+    default_host = "0.0.0.0"
+    """The host of a client without ``listen``. A virtual process has its own address here."""
 
     def __init__(self) -> None:
         self.clock: Callable[[], float] = _of_this_system()

@@ -15,8 +15,8 @@ MAX_CONNECTIONS = 2560
 One that is turned away backs off, and may need a view change of its own."""
 MAX_OUTBOUND = 2048
 """The most streams to peers."""
-MAX_CLIENTS = 2048
-"""The most clients that follow a member, and the most that call it."""
+MAX_CLIENTS = 4096
+"""The most connections that a member keeps for clients. A new view reaches that many within 2 s."""
 MIN_RESERVE = 48
 """The fewest descriptors reserved for the rest of the process. A quarter is reserved when that is more."""
 MIN_STREAMS = 8
@@ -41,20 +41,15 @@ class Capacity(NamedTuple):
     inbound: int
     """The most streams from peers."""
     connections: int
-    """The most connections from peers. It exceeds ``inbound``, so that a new peer can be told to wait."""
+    """The most connections from peers and clients. It exceeds ``inbound`` and the room for clients, so that a
+    new peer can be told to wait, and a new client gets a view."""
     outbound: int
     """The most streams to peers. Each has a connection of its own."""
     calls: int
     """The most streams of calls in each direction. They count towards ``inbound`` and ``outbound``, and are
     half of ``inbound``, so that the other half always remains for the protocol."""
-    clients: int
-    """The most clients that follow this member. As many more may call it. Each has a connection beyond
-    ``connections``, so clients never take those of members."""
-
-    @property
-    def all_connections(self) -> int:
-        """The most connections from peers and clients together."""
-        return self.connections + 2 * self.clients
+    descriptors: int
+    """The limit on file descriptors. :mod:`.room` gives clients a share of the free ones."""
 
 
 def capacity(descriptors: int | None = None) -> Capacity:
@@ -63,10 +58,9 @@ def capacity(descriptors: int | None = None) -> Capacity:
         descriptors = descriptor_limit()
     half = max(MIN_STREAMS, (descriptors - max(MIN_RESERVE, descriptors // 4)) // 2)
     inbound = max(MIN_STREAMS, min(MAX_INBOUND, half * 4 // 5))
-    connections = max(inbound + 2, min(MAX_CONNECTIONS, half))
-    clients = min(MAX_CLIENTS, half // 6)
-    outbound = max(MIN_STREAMS, min(MAX_OUTBOUND, half - 2 * clients))
-    return Capacity(inbound, connections, outbound, inbound // 2, clients)
+    connections = min(MAX_CONNECTIONS + MAX_CLIENTS, 2 * half)
+    outbound = max(MIN_STREAMS, min(MAX_OUTBOUND, half * 2 // 3))
+    return Capacity(inbound, connections, outbound, inbound // 2, descriptors)
 
 
 def descriptor_limit() -> int:

@@ -8,8 +8,10 @@ from rapid.errors import MetadataError, WireError
 from rapid.overlay.member import CLIENT, SENDER_KEY, Endpoint, Member, NodeId, checked_metadata
 
 KEY = "rapid-client-bin"
-"""The key of a JSON list: the client's host, node id, metadata and cluster name, and the cluster id and
-version of its view."""
+"""The key of a JSON list: the client's host, node id, metadata and cluster name, the cluster id and
+version of its view, and the number of its search for a server."""
+NO_HOST = "0.0.0.0"
+"""The host of a client that names none."""
 METADATA_LIMIT = 4096
 """The most bytes of a client's metadata as JSON. gRPC refuses a stream whose own metadata exceed 8 KiB."""
 
@@ -22,6 +24,9 @@ class ClientAddress(Endpoint):
     cluster_id: str
     """The cluster of its view; empty before the first."""
     version: int
+    search: int | None
+    """The number of its search for a server. It has given up the streams of all earlier ones. None for a
+    client of 0.14.0, which cannot poll."""
 
 
 def require_room(metadata: Mapping[str, str]) -> None:
@@ -30,9 +35,9 @@ def require_room(metadata: Mapping[str, str]) -> None:
         raise MetadataError(f"a client's metadata have {size} bytes as JSON; the limit is {METADATA_LIMIT}")
 
 
-def introduce(me: Member, cluster_name: str, cluster_id: str, version: int) -> tuple[str, bytes]:
+def introduce(me: Member, cluster_name: str, cluster_id: str, version: int, search: int) -> tuple[str, bytes]:
     """Return the entry for the metadata of a client's stream."""
-    fields = [str(me.endpoint), str(me.node_id), dict(me.metadata), cluster_name, cluster_id, version]
+    fields = [str(me.endpoint), str(me.node_id), dict(me.metadata), cluster_name, cluster_id, version, search]
     return KEY, json.dumps(fields).encode()
 
 
@@ -40,11 +45,12 @@ def read_introduction(metadata: Mapping[str, Any]) -> ClientAddress:
     """Return the client that has opened a stream with these metadata. Raises :class:`WireError`."""
     try:
         match json.loads(metadata[KEY]):
-            case [str(at), str(node_id), dict(own), str(cluster_name), str(cluster_id), int(version), *_]:
+            case [str(at), str(node_id), dict(own), str(cluster_name), str(cluster_id), int(version), *rest]:
                 client = ClientAddress(Endpoint.parse(at).host, 0)
                 marked = checked_metadata(own | {SENDER_KEY: CLIENT})
                 client.member = Member(Endpoint(*client), NodeId.parse(node_id), marked, votes=False)
                 client.cluster_name, client.cluster_id, client.version = cluster_name, cluster_id, version
+                client.search = rest[0] if rest and isinstance(rest[0], int) else None
                 return client
     except (KeyError, ValueError, RecursionError) as error:
         raise WireError("client") from error

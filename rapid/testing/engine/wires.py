@@ -158,17 +158,22 @@ class VirtualHost:
         self.wires = wires
         self.address = address
         self.machine = Machine(wires.scheduler, name, wires.epoch_ns)
-        self.process = wires.start_process(self.machine)
+        self.process = self._start_process()
         self.servers: dict[int, Server] = {}
         self.is_off = False
         """Whether the machine has lost power or sleeps, so that not even its kernel answers."""
         self.on_boot: list[Callable[[], object]] = []
         """Called once, when the next process starts."""
 
+    def _start_process(self) -> Process:
+        process = self.wires.start_process(self.machine)
+        process.default_host = self.address
+        return process
+
     def boot(self) -> Process:
         """Return the process of this host, which is a new one after a crash."""
         if self.process.is_dead:
-            self.process = self.wires.start_process(self.machine)
+            self.process = self._start_process()
             self.is_off = False
             self.wires.changed()
             while self.on_boot:

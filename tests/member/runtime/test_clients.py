@@ -1,18 +1,22 @@
 """Clients over real gRPC: TLS, limits, bad input and threads."""
 
 import asyncio
+import gc
+import os
 import secrets
 import signal
+import socket
 import sys
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, ExitStack
 from datetime import timedelta
 
 import psutil
 import pytest
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 import rapid
 from rapid._base.grpc_import import grpc
-from rapid._member.transport import capacity, introduction
+from rapid._member.transport import capacity, introduction, resolver
 from rapid._member.transport.streams import CALLS_METHOD, FOLLOW_METHOD
 from rapid.testing import Network
 from tests.member.transport.authority import CertificateAuthority
@@ -87,30 +91,82 @@ async def test_a_view_larger_than_a_frame_arrives_whole():
         await until(lambda: early.view == late.view == server.view)
 
 
-async def test_clients_at_their_limit_leave_members_all_of_their_calls_and_connections(monkeypatch):
-    monkeypatch.setattr(capacity, "descriptor_limit", lambda: 72)
-    limits, release, running = capacity.capacity(), asyncio.Event(), []
-
-    async def wait(sender, payload):
-        running.append(sender)
-        await release.wait()
-
+@pytest.mark.linux
+async def test_clients_give_back_the_descriptors_that_the_application_takes(monkeypatch):
+    limit = max(map(int, os.listdir("/dev/fd"))) + 150
+    monkeypatch.setattr(capacity, "descriptor_limit", lambda: limit)
     async with AsyncExitStack() as stack:
         server = await stack.enter_async_context(create())
-        await stack.enter_async_context(rapid.messages(server, "wait", wait))
-        callers = [await stack.enter_async_context(create(server)) for _ in range(limits.clients)]
-        with pytest.raises(rapid.JoinError, match=f"its limit of {limits.clients} clients"):
-            await refused(server)
-        for _ in range(limits.calls):
-            member = create(seeds=[server.endpoint], votes=False)
-            callers.append(await stack.enter_async_context(member))
-        calls = []
-        for caller in callers:
-            peers = await stack.enter_async_context(rapid.messages(caller, "wait"))
-            calls.append(asyncio.create_task(peers.call(server.me, b"", None)))
-            await until(lambda: len(running) == len(calls) or calls[-1].done())
-        release.set()
-        assert await asyncio.gather(*calls) == [b""] * (limits.clients + limits.calls)
+        clients = [await stack.enter_async_context(create(server)) for _ in range(12)]
+        assert server.status.clients == 12
+        with ExitStack() as files:
+            while files.enter_context(socket.socket()).fileno() < limit + 50:  # also those that get free
+                pass
+            await until(lambda: server.status.clients < 12 and server.stats["client_polls"])
+            view = await server.update(set={"a": "b"})
+            await until(lambda: all(client.view == view for client in clients))
+        await until(lambda: server.status.clients == 12)
+
+
+async def test_a_closed_client_has_closed_its_connections_before_any_collection():
+    def count_connections():
+        connections = psutil.Process().net_connections()
+        return sum(one.raddr[1:] == (server.endpoint.port,) for one in connections)
+
+    async with create() as server, rapid.messages(server, "echo", echo):
+        gc.disable()
+        try:
+            async with create(server) as client, rapid.messages(client, "echo") as peers:
+                await peers.call(server.me, b"")
+                assert count_connections() == 2
+            await until(lambda: not count_connections())
+        finally:
+            gc.enable()
+
+
+@pytest.mark.parametrize("options", [{}, {"verify_address": True}, {"server_name": "shop.example"}])
+async def test_a_client_needs_no_address_and_a_certificate_for_client_use_alone(tmp_path, options):
+    authority = CertificateAuthority(tmp_path)
+    files = authority.issue("client", ("batch.example",), usages=(ExtendedKeyUsageOID.CLIENT_AUTH,))
+    tls, own = authority.tls(hosts=("127.0.0.1", "shop.example"), **options), rapid.TLS(**files, **options)
+    async with (
+        create(tls=tls) as server,
+        rapid.messages(server, "echo", echo),
+        rapid.Cluster(seeds=[server.endpoint], client=True, tls=own) as client,
+        rapid.messages(client, "echo") as peers,
+    ):
+        assert await peers.call(server.me, b"request") == b"request"
+        assert client.endpoint == ("0.0.0.0", 0)
+    with pytest.raises(rapid.TLSError, match="only for clients"):
+        await create(tls=own).start()
+
+
+def test_a_certificate_for_client_use_must_come_from_the_authority(tmp_path):
+    (tmp_path / "other").mkdir()
+    files = CertificateAuthority(tmp_path / "other").issue(usages=(ExtendedKeyUsageOID.CLIENT_AUTH,))
+    with pytest.raises(rapid.TLSError, match="is not valid under"):
+        rapid.TLS(**files | {"ca": CertificateAuthority(tmp_path).ca})
+
+
+def test_only_a_client_may_omit_its_address():
+    with pytest.raises(rapid.SettingsError, match="listen"):
+        rapid.Cluster(seeds=["127.0.0.1:1"])
+
+
+@pytest.mark.linux
+async def test_each_address_of_a_seed_is_tried_although_the_first_one_answers(tmp_path, monkeypatch):
+    async def look_up(host, port):
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (f"127.0.0.{n}", port)) for n in (1, 2)]
+
+    monkeypatch.setattr(resolver, "getaddrinfo", look_up)
+    tls = CertificateAuthority(tmp_path).tls(hosts=("127.0.0.1", "127.0.0.2", "shop.example"))
+    async with create(listen="127.0.0.2:0", tls=tls) as server, AsyncExitStack() as stack:
+        joining = create(listen=f"127.0.0.1:{server.endpoint.port}", tls=tls)
+        stack.push_async_callback(joining.close)
+        await joining.bind()
+        for _ in range(4):
+            async with create(seeds=[f"shop.example:{server.endpoint.port}"], client=True, tls=tls) as client:
+                assert client.view == server.view
 
 
 async def test_a_client_that_reads_nothing_delays_nobody_and_then_skips_to_the_newest_view():
@@ -118,7 +174,7 @@ async def test_a_client_that_reads_nothing_delays_nobody_and_then_skips_to_the_n
         small_window = [("grpc.http2.bdp_probe", 0)]
         async with grpc.aio.insecure_channel(str(server.endpoint), small_window) as channel:
             call = channel.stream_stream(FOLLOW_METHOD)(
-                metadata=[introduction.introduce(server.me, "", "", 0)]
+                metadata=[introduction.introduce(server.me, "", "", 0, 1)]
             )
             await call.initial_metadata()
             for number in range(300):

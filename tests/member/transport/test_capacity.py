@@ -40,7 +40,8 @@ def test_connections_leave_descriptors_for_the_process(descriptors: int) -> None
     assert found.inbound <= MAX_INBOUND
     assert MIN_STREAMS <= found.outbound <= MAX_OUTBOUND
     if descriptors >= 96:
-        assert found.connections + found.outbound <= descriptors - max(48, descriptors // 4) + 2
+        usable = descriptors - max(48, descriptors // 4)
+        assert max(found.connections, found.inbound + found.outbound) <= usable
 
 
 def test_the_limit_of_the_process_is_what_counts() -> None:

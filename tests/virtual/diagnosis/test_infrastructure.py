@@ -138,7 +138,7 @@ async def join_under(scene, authority):
     """Fail a handshake between two processes that have loaded their files while those were valid."""
     files = pki.write_files(scene.directory, authority, pki.member())
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(certificates, "names_in", lambda *_: ([], ["127.0.0.1"]))
+        patch.setattr(certificates, "names_in", lambda *_: (True, [], ["127.0.0.1"]))
         seed = rapid.Cluster("127.0.0.1:0", tls=(tls := rapid.TLS(**files)))
         await scene.stack.enter_async_context(seed)
         address = await wait_outside(scene, seeds=[seed.endpoint], tls=tls)

@@ -9,7 +9,6 @@ import pytest
 
 import rapid
 from rapid import discovery
-from rapid._member.transport import capacity
 from rapid.testing import virtual
 
 
@@ -132,10 +131,10 @@ async def test_a_client_that_falls_behind_the_history_gets_one_gap(network):
         for number in range(100):
             await server.update(set={"n": str(number)})
         await network.until(lambda: not client.status.is_ready, 12)
-        assert (client.status.state, client.view.version) == (rapid.MemberState.QUORUM_LOST, 1)
-        assert f"{server.endpoint}: timed out" in client.status.reason
+        assert (client.status.state, client.view.version) == (rapid.MemberState.DISCONNECTED, 1)
+        assert f"{server.endpoint}: timed out" in (reason := client.status.reason)
     await network.until(lambda: len(seen) == 4)
-    assert seen[1:] == [rapid.QuorumLost(1), rapid.ViewGap(server.view, 99), rapid.QuorumRestored(101)]
+    assert seen[1:] == [rapid.Disconnected(1, reason), rapid.ViewGap(server.view, 99), rapid.Reconnected(101)]
     assert client.status.reason is None
 
 
@@ -351,32 +350,6 @@ async def test_clients_spread_over_the_servers_and_return_to_a_restarted_one(net
     first = await network.restart(first)
     await asyncio.sleep(600)
     assert first.status.clients >= 5
-
-
-@virtual
-async def test_a_client_beyond_the_limit_takes_another_server_or_is_told_why(network, monkeypatch):
-    monkeypatch.setattr(capacity, "MAX_CLIENTS", 2)
-    servers = await network.start(3)
-    clients = await add_clients(network, 6)
-    assert [one.status.clients for one in servers] == [2, 2, 2]
-    with pytest.raises(rapid.JoinError, match="its limit of 2 clients"):
-        await network.add(client=True)
-    servers = [*servers, await network.add()]
-    await network.until(lambda: agree(servers, clients))
-
-
-@virtual(seeds=2)
-async def test_a_full_seed_refers_clients_to_servers_that_they_do_not_know(network, monkeypatch):
-    monkeypatch.setattr(capacity, "MAX_CLIENTS", 2)
-    seed, other = await network.start(2)
-    clients = await add_clients(network, 4, seeds=[seed.endpoint])
-    await network.stop(other)
-    await network.until(lambda: not all(one.status.is_ready for one in clients))
-    servers = [seed, await network.add()]
-    await network.until(lambda: agree(servers, clients), 10)
-    await network.crash(*servers)
-    servers = [await network.add(seed.endpoint, seeds=[]), await network.add()]
-    await network.until(lambda: agree(servers, clients), 15)
 
 
 @virtual

@@ -59,6 +59,10 @@ _ERRORS: dict[int, type[CallError]] = {
 }
 
 
+class Displaced(NotExecuted):
+    """The receiver has closed the stream before it read the request. Callers see a plain ``NotExecuted``."""
+
+
 class Call(Message):
     """A request, and the future that its caller awaits."""
 
@@ -335,7 +339,7 @@ class RemoteLink(Link):
     def _receive(self, frame: bytes) -> None:
         for kind, call_id, payload in self._inbox.unpack(frame):
             if kind == CLOSE:
-                self.end("it closed the connection first", sent=NotExecuted)
+                self.end("it closed the connection first", sent=Displaced, unsent=Displaced)
                 return
             self._complete(call_id, kind, payload)
 

@@ -29,7 +29,7 @@ type Name = str | IPv4Address | IPv6Address
 class TLS:
     """Encryption and authentication between members: ``Cluster(..., tls=TLS.from_secret(secret))``.
 
-    The constructor takes PEM files instead of a secret. The certificate must name this member's advertised
+    The constructor takes PEM files instead of a secret. A member's certificate must name its advertised
     host. It must be valid for server authentication and, with ``mutual``, for client authentication. The
     files are checked at each new connection, and reloaded if one has changed. If the new files do not match
     each other, the error is logged and counted, and the last valid files stay in use. Relative paths refer
@@ -37,10 +37,12 @@ class TLS:
 
     **Certificates.** The files must meet these requirements:
 
-    - A certificate must be valid for both server and client use. Its key must be unencrypted and allowed to
-      sign. RSA, P-256 and P-384 always work; the installed gRPC decides on other keys and unusual chains.
-    - Its alternative names must include the advertised host, or ``server_name`` if that is set. Otherwise
-      ``start()`` raises ``TLSError``. The common name does not count, and a trailing dot makes no difference.
+    - The key must be unencrypted and allowed to sign. RSA, P-256 and P-384 always work; the installed gRPC
+      decides on other keys and unusual chains.
+    - A member's certificate must be valid for both server and client use. Its alternative names must include
+      the advertised host, or ``server_name`` if that is set. Otherwise ``start()`` raises ``TLSError``. The
+      common name does not count, and a trailing dot makes no difference.
+    - A client's certificate needs only client use, and no name.
 
     PyPI's grpcio has BoringSSL, which rejects the following. Builds with OpenSSL, such as conda-forge's,
     accept most of them.
@@ -225,9 +227,10 @@ class Material:
         names: The host names and addresses in the certificate.
         validity: The field, the start and the end (Unix times) of each certificate that can expire.
         stale_at: The Unix time at which the same files may give other material.
+        may_serve: Whether the certificate allows server use, which only a client does without.
     """
 
-    __slots__ = ("ca", "certificate", "key", "names", "stale_at", "validity")
+    __slots__ = ("ca", "certificate", "key", "may_serve", "names", "stale_at", "validity")
 
     def __init__(
         self,
@@ -237,9 +240,10 @@ class Material:
         names: frozenset[Name],
         validity: tuple[tuple[str, float, float], ...] = (),
         stale_at: float = inf,
+        may_serve: bool = True,
     ) -> None:
         self.ca, self.certificate, self.key = ca, certificate, key
-        self.names, self.validity, self.stale_at = names, validity, stale_at
+        self.names, self.validity, self.stale_at, self.may_serve = names, validity, stale_at, may_serve
 
     @override
     def __getstate__(self) -> list[Any]:
@@ -308,7 +312,7 @@ def load(tls: TLS, *, is_reload: bool = False, may_block: bool = True) -> Materi
     bundle = Bundle(ca, certificate, time.time())
     used = bundle.drop_outdated(ca), bundle.drop_outdated(certificate), key
     try:
-        dns, addresses, *validity = names_in(tls, used, is_reload, may_block)
+        may_serve, dns, addresses, *validity = names_in(tls, used, is_reload, may_block)
     except TLSError:
         if used != before:
             # the issuer may be a dropped authority, whose dates are then the cause
@@ -317,7 +321,7 @@ def load(tls: TLS, *, is_reload: bool = False, may_block: bool = True) -> Materi
     # OpenSSL takes the chain and the key from their files only, and may have read something else
     if _read(tls) != before:
         raise TLSError("certificate", "the files changed while they were read")
-    return Material(*used, names_of(dns, addresses), tuple(validity), stale_at=bundle.changes_at)
+    return Material(*used, names_of(dns, addresses), tuple(validity), bundle.changes_at, may_serve)
 
 
 def fingerprint_files(tls: TLS) -> tuple[Fingerprint, ...]:

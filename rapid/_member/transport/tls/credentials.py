@@ -53,7 +53,7 @@ class Credentials:
         """Why the changed files on disk were rejected; None while the files on disk are in use."""
 
     def require_host(self, host: str) -> None:
-        """Require, now and at each reload, that the certificate names this host, which peers will verify."""
+        """Require, now and at each reload, a certificate for a server on this host, as peers verify it."""
         with self._lock:
             self._host = host
             self._check(self._newest)
@@ -174,8 +174,16 @@ class Credentials:
             self._reload_if_changed()
 
     def _check(self, found: Material) -> None:
+        if self._host is None:  # nobody connects to a client or a command
+            return
+        if not found.may_serve:
+            raise TLSError(
+                "certificate",
+                f"{os.fspath(self.tls.certificate)} is only for clients; a member needs one that allows"
+                " digitalSignature, serverAuth and clientAuth in its key usages",
+            )
         host = self.tls.server_name or self._host
-        if host is not None and not covers(found.names, host):
+        if not covers(found.names, host):
             raise TLSError(
                 "certificate",
                 f"{os.fspath(self.tls.certificate)} names {describe_names(found.names)} and not {host}, "

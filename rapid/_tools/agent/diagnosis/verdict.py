@@ -65,7 +65,8 @@ def judge(status: MemberStatus, report: Report | None, lost_voters: Sequence[str
     if report is not None and not status.client:
         found += _find_own(report)
     elif not (status.client and status.is_ready):
-        code = "no_view" if status.state is MemberState.QUORUM_LOST else status.state.value
+        is_outdated = status.state in (MemberState.QUORUM_LOST, MemberState.DISCONNECTED)
+        code = "no_view" if is_outdated else status.state.value
         who = "client" if status.client else "member"
         text = f"This {who} is {'out of date' if code == 'no_view' else code}"
         found = [Finding(code, True, text + (f": {status.reason}." if status.reason else "."))]

@@ -102,7 +102,7 @@ async def test_an_authority_works_or_is_refused_by_name(
         with pytest.raises(rapid.TLSError, match=problem):
             rapid.TLS(**files)
         # gRPC must really fail with what is refused
-        monkeypatch.setattr(certificates, "names_in", lambda *_: ([], ["127.0.0.1"]))
+        monkeypatch.setattr(certificates, "names_in", lambda *_: (True, [], ["127.0.0.1"]))
     tls = rapid.TLS(**files)
     async with peer(tls=tls) as a, peer(tls=tls) as b:
         a.say(b.me)

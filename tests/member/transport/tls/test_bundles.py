@@ -122,7 +122,7 @@ async def test_only_what_cannot_work_is_refused(tmp_path, monkeypatch, case):
         rapid.TLS(**files)
     assert raised.value.field == field
     assert str(files[field]) in str(raised.value)
-    monkeypatch.setattr(certificates, "names_in", lambda *_: ([], ["127.0.0.1"]))
+    monkeypatch.setattr(certificates, "names_in", lambda *_: (True, [], ["127.0.0.1"]))
     assert not await connects(rapid.TLS(**files))
 
 

@@ -75,7 +75,7 @@ def test_files_that_change_while_they_are_read(
 ) -> None:
     tls = authority.tls()
     looked_at = "rapid._member.transport.tls.certificates.names_in"
-    monkeypatch.setattr(looked_at, lambda *_: ([str(authority.issue())], []))
+    monkeypatch.setattr(looked_at, lambda *_: (True, [str(authority.issue())], []))
     with pytest.raises(TLSError, match="changed while"):
         load(tls)
 

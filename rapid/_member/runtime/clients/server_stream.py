@@ -1,0 +1,105 @@
+"""The stream on which a client reads the views of one server. Runs on the library's thread."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import closing, suppress
+from traceback import clear_frames
+from typing import NoReturn
+
+from rapid._base.grpc_import import grpc
+from rapid._member.runtime.clients import LONGEST_POLL, NO_QUORUM, POLL_AFTER, SILENCE
+from rapid._member.transport.grpc_options import channel_options
+from rapid._member.transport.handshake import CLOSED_UNEXPLAINED, is_closure
+from rapid._member.transport.outbound_stream import await_greeting, explain, resolve
+from rapid._member.transport.reachability import simplify
+from rapid._member.transport.streams import ENDED, FOLLOW_METHOD
+from rapid._member.transport.transport import Transport
+from rapid.errors import WireError
+from rapid.overlay.member import Endpoint
+from rapid.proto.frames import FrameReader
+from rapid.protocol.messages import Message
+
+
+class Unusable(Exception):
+    """A server gives this client no current view. The message says why."""
+
+
+class NoQuorum(Unusable):
+    """The server has lost its quorum."""
+
+
+class Unexplained(Unusable):
+    """The server has closed the connection at once, and was not asked why."""
+
+
+class ServerStream:
+    """One attempt to follow a server.
+
+    Args:
+        rotation: Selects the address to try first, if the server's name has several.
+        may_diagnose: Returns whether a second connection may find out why the first one was closed.
+    """
+
+    def __init__(
+        self, transport: Transport, server: Endpoint, rotation: int, may_diagnose: Callable[[], bool]
+    ) -> None:
+        self._transport, self._server = transport, server
+        self._rotation, self._may_diagnose = rotation, may_diagnose
+        self.poll_after: float | None = None
+        """The seconds after which to ask again, if the server has no room to keep this stream."""
+
+    async def read(self) -> AsyncGenerator[Message]:
+        """Open the stream, and yield its messages until it fails.
+
+        Raises :class:`Unusable`, :class:`WireError` or OSError, which includes a timeout.
+        """
+        transport, server, greeting = self._transport, self._server, {}
+        settings, metadata = transport.settings, transport.introduction
+        addresses = await resolve(transport.resolver, server.host, SILENCE)
+        first = self._rotation % len(addresses)
+        addresses = addresses[first:] + addresses[:first]
+        channel = transport.dial(server, addresses, channel_options(settings, 2 * SILENCE))
+        try:
+            call = channel.stream_stream(FOLLOW_METHOD)(metadata=metadata)
+            with closing(FrameReader(settings.message_limit)) as reader, suppress(*ENDED):
+                greeting = dict(await await_greeting(call, SILENCE))
+                if POLL_AFTER in greeting:
+                    self.poll_after = _read_pause(greeting[POLL_AFTER])
+                while greeting:
+                    async with asyncio.timeout(SILENCE):
+                        frame = await call.read()
+                    if frame is grpc.aio.EOF:
+                        break
+                    for messages in reader.steps(reader.open(frame), _raise):
+                        for message in messages:
+                            yield message
+                        await asyncio.sleep(0)
+            code, details = await call.code(), str(await call.details() or "")
+        except BaseException as error:
+            clear_frames(error.__traceback__)  # they refer to the call, and a cancelled task keeps them
+            raise
+        finally:
+            call = None  # a call keeps its connection open, even after its channel is closed
+            transport.spawn(channel.close())
+        transport.resolver.forget(server.host)
+        if code.name == NO_QUORUM:
+            raise NoQuorum(details)
+        if code is grpc.StatusCode.UNIMPLEMENTED:
+            raise Unusable("it is starting, or its release serves no clients")
+        if code is not grpc.StatusCode.UNAVAILABLE:
+            raise Unusable(explain(details))
+        if not greeting and is_closure(details) and not self._may_diagnose():
+            raise Unexplained(CLOSED_UNEXPLAINED)
+        problem = None if greeting else await transport.explain_handshake(details, addresses, server.port)
+        raise Unusable(problem or simplify(explain(details)))
+
+
+def _read_pause(milliseconds: str) -> float:
+    try:
+        return min(max(int(milliseconds), 0), 1000 * LONGEST_POLL) / 1000
+    except ValueError:
+        raise WireError("client") from None
+
+
+def _raise(error: WireError) -> NoReturn:
+    raise error
