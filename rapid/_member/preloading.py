@@ -14,7 +14,6 @@ _MODULES = (
     "rapid._member.process.loop_thread",
     "rapid._member.seeding.directory",
     "rapid._member.seeding.directory_proofs",
-    "rapid._member.transport.room",
     "rapid._member.transport.tls.credentials",
     "rapid._features.work.loop_block",
     "rapid.discovery",

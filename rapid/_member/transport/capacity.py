@@ -48,8 +48,6 @@ class Capacity(NamedTuple):
     calls: int
     """The most streams of calls in each direction. They count towards ``inbound`` and ``outbound``, and are
     half of ``inbound``, so that the other half always remains for the protocol."""
-    descriptors: int
-    """The limit on file descriptors. :mod:`.room` gives clients a share of the free ones."""
 
 
 def capacity(descriptors: int | None = None) -> Capacity:
@@ -60,7 +58,7 @@ def capacity(descriptors: int | None = None) -> Capacity:
     inbound = max(MIN_STREAMS, min(MAX_INBOUND, half * 4 // 5))
     connections = min(MAX_CONNECTIONS + MAX_CLIENTS, 2 * half)
     outbound = max(MIN_STREAMS, min(MAX_OUTBOUND, half * 2 // 3))
-    return Capacity(inbound, connections, outbound, inbound // 2, descriptors)
+    return Capacity(inbound, connections, outbound, inbound // 2)
 
 
 def descriptor_limit() -> int:

@@ -9,13 +9,14 @@ A client that loses its place only becomes slower: it polls for views, and conne
 """
 
 import asyncio
+from collections import Counter
+from collections.abc import Callable
 from operator import attrgetter
 from typing import Protocol
 
 from rapid._base.concurrency.originals import select
 from rapid._base.log import log
 from rapid._member.transport import capacity
-lazy from rapid._member.transport.transport import Transport
 
 SHARE = 2 / 3
 """The share of the free descriptors that clients may keep."""
@@ -37,10 +38,17 @@ class Place(Protocol):
 
 
 class ClientRoom:
-    """Admits the streams of clients, and ends some when the process needs their descriptors."""
+    """Admits the streams of clients, and ends some when the process needs their descriptors.
 
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
+    ``count_member_streams`` stands in for the count of open descriptors where the system has none.
+    """
+
+    def __init__(self, stats: Counter[str], count_member_streams: Callable[[], int]) -> None:
+        self._stats, self._count_member_streams = stats, count_member_streams
+        self._loop = asyncio.get_running_loop()
+        self._limit = capacity.descriptor_limit()
+        self.has_descriptors = hasattr(select, "poll")
+        """Whether each connection takes a descriptor. It does not on Windows and in test networks."""
         self._places: dict[Place, None] = {}
         self._measuring: asyncio.TimerHandle | None = None
         self._was_full = False
@@ -80,7 +88,7 @@ class ClientRoom:
 
     def _measure_later(self) -> None:
         if self._places and self._measuring is None:
-            self._measuring = self._transport.loop.call_later(MEASURE_EVERY, self._measure)
+            self._measuring = self._loop.call_later(MEASURE_EVERY, self._measure)
 
     def _measure(self) -> None:
         places, self._measuring = self._places, None
@@ -95,15 +103,15 @@ class ClientRoom:
         self._measure_later()
 
     def _evict(self, place: Place) -> None:
-        self._transport.stats["streams_evicted_inbound"] += 1
+        self._stats["streams_evicted_inbound"] += 1
         del self._places[place]
         place.give_way()
 
     def _count_free(self) -> int:
-        transport = self._transport
-        limit = min(transport.capacity.descriptors, capacity.descriptor_limit())
-        if transport.is_virtual or not hasattr(select, "poll"):  # Windows has no table of descriptors
-            return limit - transport.count_member_streams() - len(self._places)
+        # gRPC's limit on connections stays as it was at the start
+        limit = min(self._limit, capacity.descriptor_limit())
+        if not self.has_descriptors:
+            return limit - self._count_member_streams() - len(self._places)
         return _count_free_descriptors(limit, 2 * capacity.MAX_CLIENTS)
 
 
