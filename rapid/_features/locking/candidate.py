@@ -1,0 +1,39 @@
+"""Keeps a member without a vote from becoming the grantor while a voter could be.
+
+Such a member is often a batch job that is far away or short-lived, and every lock would depend on it. It
+only withholds its offer. The election among the offers is the same in all releases, so they cannot disagree.
+"""
+
+from math import inf
+from typing import override
+
+from rapid._features.work.singleton import singleton
+from rapid._member.runtime.services.lease_rules import Offer
+lazy from rapid._member.runtime.services import Services
+lazy from rapid.views.view import View
+
+
+class Candidate(singleton):
+    """The singleton that elects the grantor. Its methods run on the library's thread."""
+
+    def follow(self, view: View) -> None:
+        """Make or withdraw the offer to be the grantor, as this view requires."""
+        if self._supervisor is None or (state := self._supervisor.state).exit_began < inf:
+            return
+        assert state.offer is not None, "it has a function to run"
+        if state.offer.active != self._may_stand(view):
+            state.offer = state.offer._replace(active=not state.offer.active)
+            state.announce()
+
+    @override
+    def _create_offer(self, services: Services) -> Offer | None:
+        offer = super()._create_offer(services)
+        return offer and offer._replace(active=self._may_stand(services.require_view()))
+
+    def _may_stand(self, view: View) -> bool:
+        me = view.member(self._services.endpoint)
+        if me is not None and me.votes:
+            return True
+        # a sick voter's offer is inactive
+        others = view.offering("singleton", self._job.name).members
+        return not any(member.votes for member in others)
