@@ -104,6 +104,7 @@ nav:
       - Metrics and log events: reference/telemetry.md
       - reference/formats.md
       - reference/compatibility.md
+      - reference/stops.md
       - reference/placement.md
       - reference/torchrun.md
       - glossary.md

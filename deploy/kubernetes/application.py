@@ -60,4 +60,4 @@ app = Starlette(
 
 if __name__ == "__main__":
     # an empty host includes loopback, to which kubectl port-forward connects
-    uvicorn.run(app, host="", port=8000, access_log=False, timeout_graceful_shutdown=5)
+    uvicorn.run(app, host="", port=8000, access_log=False)

@@ -78,7 +78,7 @@ spec:
           image: example.org/rapid-agent:0.15.0.dev0
           command: [tini, --, uvicorn, "web:app", --app-dir=/opt/example]
           # An empty host includes loopback, to which kubectl port-forward connects.
-          args: [--host=, --timeout-graceful-shutdown=10, --no-access-log]
+          args: [--host=, --no-access-log]
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}

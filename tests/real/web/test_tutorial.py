@@ -32,11 +32,9 @@ GUNICORN = {
     "gunicorn-asgi": "gunicorn --bind={host}:{port} --worker-class=asgi",
     "gunicorn-uvicorn": "gunicorn --bind={host}:{port} --worker-class=uvicorn_worker.UvicornWorker",
 }
-SERVERS = GUNICORN | {
-    "uvicorn": "uvicorn --host={host} --port={port} --timeout-graceful-shutdown=4 --no-access-log"
-}
+SERVERS = GUNICORN | {"uvicorn": "uvicorn --host={host} --port={port} --no-access-log"}
 ENDLESS = """
-import asyncio
+import asyncio, os, pathlib
 from fastapi import WebSocket
 from fastapi.responses import StreamingResponse
 
@@ -55,8 +53,18 @@ async def events(tenant: str):
         await asyncio.Future()
 
     return StreamingResponse(produce(), media_type="text/event-stream")
+
+@app.get("/slow/{seconds}")
+async def slow(seconds: int):
+    pathlib.Path(f"{seconds} s at {os.environ['RAPID_LISTEN']}").touch()
+
+    async def produce():
+        yield "data: hello\\n\\n"
+        await asyncio.sleep(seconds)
+        yield "data: done\\n\\n"
+
+    return StreamingResponse(produce(), media_type="text/event-stream")
 """
-KILL_AFTER = 10
 TENANTS = range(40)
 
 
@@ -90,12 +98,38 @@ class Site:
             async with httpx.AsyncClient(trust_env=False, verify=False) as prober:
                 return (await prober.get(f"http://{self.addresses[at]}/cluster/readyz")).is_success
 
-    async def stop(self, at):
-        began, self.stopping = time.monotonic(), at
-        self.replicas[at].terminate()
-        await until(lambda: self.replicas[at].poll() is not None, "the end, before a kill", within=KILL_AFTER)
-        print(f"replica {at} stopped in {time.monotonic() - began:.1f} s")
+    async def stop(self, *stopping, kill_after):
+        """Stop replicas that have a stream open, as a supervisor does, and check their requests of 8 s."""
+        streams = await self.begin_requests(stopping, 3600)
+        requests = await self.begin_requests(stopping, 8)
+        self.stopping = stopping
+        for pause in (1, kill_after - 1):  # stop scripts repeat the signal
+            for at in stopping:
+                self.replicas[at].terminate()
+            await asyncio.sleep(pause)
+        for at in stopping:
+            self.servers.kill(self.replicas[at])
         self.stopping = None
+        for stream in streams:
+            stream.cancel()
+        await asyncio.gather(*streams, return_exceptions=True)
+        responses = await asyncio.gather(*requests, return_exceptions=kill_after < 30)
+        if kill_after == 30:
+            assert all(response.text.endswith("done\n\n") for response in responses)
+
+    async def begin_requests(self, replicas, seconds):
+        """Send slow requests without a key through nginx, until each of these replicas is serving one."""
+        marks = [self.servers.path / f"{seconds} s at {self.members[at]}" for at in replicas]
+        for mark in marks:
+            mark.unlink(missing_ok=True)
+        requests = []
+
+        def send_another():
+            requests.append(asyncio.create_task(self.browser.get(f"/slow/{seconds}")))
+            return all(mark.exists() for mark in marks)
+
+        await until(send_another, "a slow request on each replica", every=0.03)
+        return requests
 
     async def open_chat(self, stack, path):
         chat = await stack.enter_async_context(unix_connect(self.front, f"ws://shop{path}"))
@@ -120,7 +154,7 @@ class Site:
         self.answers[tenant].append((await post(f"/tenants/{tenant}")).raise_for_status().json())
 
     async def load(self, post):
-        dropped = [None]
+        dropped = []
         for turn in count():
             if not self.is_loaded:
                 return
@@ -130,16 +164,22 @@ class Site:
                 # A server that closes its port drops a request that it has not yet read, at most one of
                 # each sender. The answers show that it was not counted.
                 is_drop = not isinstance(error, httpx.HTTPStatusError) or error.response.status_code == 502
-                if not is_drop or self.stopping in dropped:
+                if not is_drop or not self.stopping or dropped.count(self.stopping) == len(self.stopping):
                     raise
                 dropped.append(self.stopping)
                 print("a closing port has dropped a request")
             await asyncio.sleep(0.05)
 
 
-@pytest.fixture(params=["uvicorn", *(pytest.param(name, marks=pytest.mark.verify) for name in GUNICORN)])
+def write_service(path):
+    (path / "service.py").write_text(python(ROOT / "docs/tutorial.md")[1].code + ENDLESS)
+
+
+@pytest.fixture(
+    params=["uvicorn", "gunicorn-uvicorn", pytest.param("gunicorn-asgi", marks=pytest.mark.verify)]
+)
 async def site(request, tmp_path):
-    (tmp_path / "service.py").write_text(python(ROOT / "docs/tutorial.md")[1].code + ENDLESS)
+    write_service(tmp_path)
     with Servers(tmp_path) as servers:
         site = Site(servers, SERVERS[request.param])
         servers.nginx("unix:front", site.addresses)
@@ -158,21 +198,53 @@ async def site(request, tmp_path):
             yield site
 
 
-async def test_a_rolling_restart_loses_no_count_and_needs_no_kill(site):
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kill_after", "turns"), [(10, [(0,), (1,), (2,), (3,)]), (30, [(0, 3)])], ids=["in-turn", "half-at-once"]
+)
+async def test_a_supervisor_that_kills_costs_no_count_and_after_30_s_no_request(site, kill_after, turns):
     async with asyncio.TaskGroup() as loads:
         for post in (site.browser.post, site.browser.post, site.post):
             loads.create_task(site.load(post))
-        for at in range(4):
+        for stopping in turns:
             async with AsyncExitStack() as stack:
-                await site.open_connections(stack, at)
-                await site.stop(at)
-            site.start(at)
-            await until(lambda at=at: site.is_ready(at), "the replica")
+                await site.open_connections(stack, stopping[0])
+                await site.stop(*stopping, kill_after=kill_after)
+            for at in stopping:
+                site.start(at)
+                await until(partial(site.is_ready, at), "the replica")
         site.is_loaded = False
     await asyncio.gather(*(site.add(site.browser.post, tenant) for tenant in TENANTS))
     print(sum(map(len, site.answers.values())), "requests were counted")
     for answers in site.answers.values():  # a lost count repeats an answer, and a doubled one skips one
         assert sorted(answers) == list(range(1, len(answers) + 1))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", GUNICORN)
+async def test_a_worker_that_gunicorn_recycles_hands_off_despite_an_open_stream(server, tmp_path):
+    """No signal tells this worker to stop, and gunicorn aborts it once its heartbeat is overdue."""
+    write_service(tmp_path)
+    with Servers(tmp_path) as servers:
+        site = Site(servers, SERVERS["uvicorn"])
+        site.start(0)
+        site.command = f"{SERVERS[server]} --max-requests=200"
+        site.start(1)
+        for at in range(2):
+            await until(partial(site.is_ready, at), "a replica")
+        async with (
+            httpx.AsyncClient(base_url=f"http://{site.addresses[0]}", trust_env=False, timeout=60) as staying,
+            httpx.AsyncClient(base_url=f"http://{site.addresses[1]}", trust_env=False, timeout=60) as ending,
+            ending.stream("GET", "/news/all"),
+        ):
+            await asyncio.gather(*(site.add(staying.post, tenant) for tenant in TENANTS))
+            with suppress(httpx.TransportError):
+                for _ in range(200):
+                    await ending.get("/cluster/livez", timeout=2)
+            await asyncio.sleep(12)
+            servers.kill(site.replicas[1])
+            await asyncio.gather(*(site.add(staying.post, tenant) for tenant in TENANTS))
+    assert list(site.answers.values()) == [[1, 2]] * len(TENANTS)
 
 
 async def test_no_request_through_the_pool_waits_long_for_a_frozen_replica(site):
