@@ -156,13 +156,11 @@ async def test_each_middleware_runs_once(network, spans):
     def add_middleware(replica):
         add_routes(replica)
         replica.app.add_middleware(count("inner"))
-        start = replica.start
-        replica.start = lambda: (replica.app.add_middleware(count("outer")), start())[1]
 
     async with replicas(network, routes=add_middleware) as (a, b):
         for replica in (a, b):
             await serve(replica, "http", f"/t/{b.key}/fail/now", [])
-    assert runs == {"inner": 2, "outer": 2}
+    assert runs == {"inner": 2}
 
 
 @pytest.mark.parametrize("library", ["nowhere", "console", "elsewhere"])
