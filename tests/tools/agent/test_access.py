@@ -26,6 +26,20 @@ def test_an_option_below_a_table_is_refused(tmp_path, table, name):
     assert SECRET not in str(caught.value)
 
 
+@pytest.mark.parametrize(
+    "line", ["client = true", "votes = false", 'VOTES = "no"', "witness = 1", "tls = true"]
+)
+def test_a_switch_below_the_metadata_is_refused(tmp_path, line):
+    (path := tmp_path / "agent.toml").write_text(f'listen = "127.0.0.1:0"\n[metadata]\n{line}')
+    with pytest.raises(SettingsError, match="above the first table"):
+        configured({}, str(path))
+
+
+def test_metadata_may_have_the_name_of_a_switch(tmp_path):
+    (path := tmp_path / "agent.toml").write_text('listen = "127.0.0.1:0"\n[metadata]\nclient = "acme"')
+    assert configured({}, str(path)).metadata == {"client": "acme"}
+
+
 @pytest.mark.parametrize("secret", [None, SECRET], ids=["plaintext", "secret"])
 async def test_local_users_cannot_command_an_agent_that_has_a_secret(secret):
     reports = []
