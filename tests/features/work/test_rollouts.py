@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 from functools import partial
-from itertools import groupby
+from itertools import count, groupby
 from random import Random
 
 import pytest
@@ -286,6 +286,59 @@ async def test_a_rollout_of_other_arguments_has_one_owner_and_keeps_the_state(ne
     assert not relay.problems
     assert set(relay.owners.values()) <= set(network.members)
     assert (DIFFERING in [one.event for one in network.events]) == (change in CHANGES)
+
+
+def only_workers(options):
+    """Restrict a rule's arguments to the role ``worker``."""
+    if "shards" not in options:
+        return options | {"role": "worker"}
+    ring = options.get("ring", View.ring)
+    return options | {"ring": lambda view: ring(replace(view, members=view.ring(role="worker").members))}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        change if change == "oldest is added" else pytest.param(change, marks=pytest.mark.slow)
+        for change in RULES
+    ],
+)
+@pytest.mark.parametrize("order", [("worker", "web"), ("web", "worker")], ids="-".join)
+@virtual
+async def test_a_rollout_never_gives_the_work_to_a_group_without_an_eligible_member(network, change, order):
+    relay, (before, after), sizes = Relay(), map(only_workers, RULES[change]), count(1)
+
+    def add(role, options):
+        return network.add(app=relay.app(**options), metadata={"role": role, "size": str(next(sizes))})
+
+    old = {
+        role: [await add(role, before) for _ in range(number)] for role, number in (("web", 3), ("worker", 2))
+    }
+    await network.until(lambda: relay.owners)
+    for role in order:
+        for member in old[role]:
+            await add(role, after)
+            await asyncio.sleep(3)
+            assert len(relay.owners) == before.get("shards", 1)
+            await network.stop(member)
+            await asyncio.sleep(3)
+            assert len(relay.owners) == before.get("shards", 1)
+    assert not relay.problems
+
+
+@pytest.mark.parametrize("change", ["oldest is added", "even is added"])
+@virtual
+async def test_a_member_of_the_smaller_group_gets_the_work_once_an_update_makes_it_eligible(network, change):
+    relay, (before, after) = Relay(), map(only_workers, RULES[change])
+    first, *_ = await network.start(3, app=relay.app(**before), metadata={"role": "web"})
+    await first.update(metadata={"role": "worker"})
+    newer = await network.add(app=relay.app(**after), metadata={"role": "web"})
+    await network.until(lambda: relay.owners and newer.endpoint in newer.view.offers)
+    await newer.update(metadata={"role": "worker"})
+    await asyncio.sleep(3)
+    await first.update(metadata={"role": "web"})
+    await network.until(lambda: list(relay.owners.values()) == [newer] * before.get("shards", 1), timeout=5)
+    assert not relay.problems
 
 
 class Sticky(HashRing):
