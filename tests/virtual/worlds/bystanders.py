@@ -9,21 +9,21 @@ PERIOD = 0.4
 
 
 class Starter:
-    """A lock's body, or a schedule's ticks under one lease. Use ``with`` around the application's code."""
+    """A lock's body, or a schedule's ticks under one lease. Use ``with`` around each tick."""
 
     def __init__(self, is_lost):
-        self._is_lost, self._has_raised = is_lost, False
+        self._is_lost, self._is_interrupted = is_lost, False
 
     def __enter__(self):
         return self
 
     def __exit__(self, kind, *_):
-        self._has_raised |= kind is not None
+        self._is_interrupted |= kind is asyncio.CancelledError
 
     @property
     def ends_tasks(self):
         """The manual's two reasons for which the tasks end without ``cancel_tasks``."""
-        return self._has_raised or self._is_lost()
+        return self._is_interrupted or self._is_lost()
 
 
 class Bystander:

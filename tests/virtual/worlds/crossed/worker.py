@@ -243,7 +243,7 @@ class Worker:
                     if name != "b":
                         self._use_client("lock", starter, *ticks)
                 turn, _ = self.oracle.begin(f"lock {name}", self, held.token)
-                with starter, ExitStack() as at_end:
+                with ExitStack() as at_end:
                     if name in ("a", "b"):
                         self._start_strays(turn, held, at_end, afterwards, hangs=hangs)
                     await self._work_under_lock(name, turn)
