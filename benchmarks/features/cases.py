@@ -132,8 +132,19 @@ async def client(scene: Scene, size: int) -> None:
     await scene.repeat("call a server", lambda: peers.call(first.endpoint, b"request"))
     pool = await scene.enter(member.pool(str))
     scene.lap("fill a pool")
-    await scene.repeat("pick in turn", pool.pick)
-    await scene.repeat("pick by key", lambda: pool.pick("user:42"))
+    use = use_on_thread if isinstance(pool, rapid.blocking.Pool) else use_on_loop
+    await scene.repeat("use in turn", lambda: use(pool, None))
+    await scene.repeat("use by key", lambda: use(pool, "user:42"))
+
+
+def use_on_thread(pool: Any, key: str | None) -> None:
+    with pool.use(key):
+        pass
+
+
+async def use_on_loop(pool: Any, key: str | None) -> None:
+    async with pool.use(key):
+        pass
 
 
 @case(2000, "keys")

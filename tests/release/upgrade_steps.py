@@ -20,6 +20,16 @@ _UNNAMED = [
 ]
 EDITS: list[tuple[str, str, str]] = [
     *(('Pass `name=""`', f"{call})", f'{call}, name="")') for call in _UNNAMED),
+    (
+        "`async with pool.use() as client:`",
+        "print(pool.pick().base_url)",
+        "async with pool.use() as client: print(client.base_url)",
+    ),
+    (
+        "`async with pool.use() as client:`",
+        "return await pool.pick().post",
+        "async with pool.use() as client: return await client.post",
+    ),
     ('pass `name="http"`', "add_middleware(ShardMiddleware,", 'add_middleware(ShardMiddleware, name="http",'),
 ]
 """For each step that changes the last manual's code: words of the step, the old text and the new text."""

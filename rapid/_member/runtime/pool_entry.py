@@ -1,70 +1,98 @@
-"""The life of one object in a pool."""
+"""One object in a pool, and its users."""
 
-from collections.abc import Callable
-from dataclasses import replace
-from math import inf
-from typing import Any
+import asyncio
+from contextlib import suppress
+from types import TracebackType
+from typing import TYPE_CHECKING
 
-from rapid._base.callables import refuse_coroutine
-from rapid._member.process.clock import clock
-from rapid._member.runtime.pool_closing import is_backing_off
-from rapid.overlay import marks
-from rapid.overlay.member import Member, Metadata
+from rapid.errors import StateError
+from rapid.overlay.member import Member
+from rapid.views.hashing import RingKey
 
-GRACE = 30.0
-"""Seconds for the requests of a retired object: as long as supervisors usually let a server drain."""
-
-
-class _NotedMetadata(Metadata):
-    """Metadata that note which keys are read, because only those can outdate an object."""
-
-    read: frozenset[str | None] = frozenset()
-    """None stands for all keys."""
-
-
-def _note_calls(name: str) -> None:
-    def method(self: _NotedMetadata, *arguments: Any) -> object:
-        self.read |= {arguments[0] if arguments else None}
-        return getattr(dict, name)(self, *arguments)
-
-    setattr(_NotedMetadata, name, method)
-
-
-for _name in ("__getitem__", "__contains__", "get", "__iter__", "keys", "values", "items"):
-    _note_calls(_name)
+if TYPE_CHECKING:
+    from rapid._member.runtime.pool import BasePool
 
 
 class Entry[Value]:
-    """An object that ``factory`` has made for a member. Look-ups return it only while it ``is_current``."""
+    """The object that the factory has made for a member. The pool's lock guards it."""
 
-    def __init__(self, member: Member, factory: Callable[[Member], Value]) -> None:
-        self.node_id, self.is_current, self._ends = member.node_id, True, inf
-        self._member, self._metadata = member, _NotedMetadata(member.metadata)
-        object.__setattr__(noted := replace(member), "metadata", self._metadata)
-        self.value = factory(noted)
-        refuse_coroutine("factory", factory, self.value)
+    is_retired = False
+    """Whether the object gets no new users."""
+    is_aborted = False
+    """Whether its users were told to end."""
 
-    def follow(self, member: Member | None) -> None:
-        """Apply the member's entry in a new view, which is None if it was removed."""
-        if member is self._member:
-            return
-        if member is None or self._is_outdated_by(member):
-            self.is_current, self._ends = False, min(self._ends, clock() + GRACE)
-            return
-        if member.sick and not self._member.sick:
-            # It may be backing off when the member recovers, so it only finishes its requests. Closing it at
-            # the next sickness cuts none to a healthy member, and a flapping member leaks nothing.
-            self.is_current, self._ends = False, self._ends if self.is_current else clock()
-        # an object that keeps its member may read further keys later
-        dict.update(self._metadata, member.metadata)
-        for key in self._member.metadata.keys() - member.metadata.keys():
-            dict.pop(self._metadata, key)
-        self._member = member
+    def __init__(self, member: Member, value: Value) -> None:
+        self.member, self.value = member, value
+        self.users: dict[Use[Value], None] = {}
 
+    @property
     def is_due(self) -> bool:
-        """Return whether to close the object now. One that only backs off has no request to finish."""
-        return not self.is_current and (self._ends <= clock() or is_backing_off(self.value))
+        """Whether to close the object now. Only the close can end the requests of threads."""
+        if self.is_aborted:
+            return not any(user.is_async for user in self.users)
+        return self.is_retired and not self.users
 
-    def _is_outdated_by(self, member: Member) -> bool:
-        changed = {key for key, _ in marks.strip(self._member).items() ^ marks.strip(member).items()}
-        return bool(changed if None in self._metadata.read else changed & self._metadata.read)
+    def abort(self, reason: str) -> None:
+        if not self.is_aborted:
+            self.is_aborted = True
+            for user in self.users:
+                user.interrupt(reason)
+
+
+class Use[Value]:
+    """The context manager of :meth:`Pool.use`. It gives the object, and can be entered once."""
+
+    _entry: Entry[Value] | None = None
+    _loop: asyncio.AbstractEventLoop | None = None
+    _limit: asyncio.Timeout | None = None
+
+    def __init__(self, pool: BasePool[Value], key: RingKey | Member | None) -> None:
+        self._pool, self._key = pool, key
+
+    @property
+    def is_async(self) -> bool:
+        return self._loop is not None
+
+    def __enter__(self) -> Value:
+        if self._pool._loop is not None and self._pool._loop is asyncio._get_running_loop():
+            raise StateError("on an event loop, write `async with pool.use()`, which a failure can interrupt")
+        return self._acquire()
+
+    def __exit__(self, *exception: object) -> None:
+        assert self._entry is not None, "it was entered"
+        self._pool._release(self, self._entry)
+
+    async def __aenter__(self) -> Value:
+        self._loop = asyncio.get_running_loop()
+        value = self._acquire()
+        self._limit = await asyncio.timeout(None).__aenter__()
+        return value
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        assert self._limit is not None, "it was entered"
+        limit, self._limit = self._limit, None
+        try:
+            await limit.__aexit__(kind, error, trace)
+        except TimeoutError:
+            raise ConnectionError(f"{self._reason}; a request may have run") from error
+        finally:
+            self.__exit__()
+
+    def interrupt(self, reason: str) -> None:
+        """End an ``async with`` block with a ``ConnectionError``. Thread-safe."""
+        self._reason = reason
+        if self._loop is not None:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._expire)
+
+    def _expire(self) -> None:
+        if self._limit is not None:
+            self._limit.reschedule(0)
+
+    def _acquire(self) -> Value:
+        if self._entry is not None:
+            raise StateError("this context can be entered only once; call pool.use() again")
+        self._entry = self._pool._acquire(self, self._key)
+        return self._entry.value

@@ -46,7 +46,9 @@ async def test_a_pool_keeps_a_client_for_each_member():
     create = partial(rapid.Cluster, "127.0.0.1:0", metadata={"url": "http://127.0.0.1:8001"})
     async with create() as first, first.pool(connect) as pool:
         async with create(seeds=[first.endpoint]) as second:
-            client = await until(lambda: pool.get(second.me), within=300)
+            await until(lambda: second.me in pool, within=300)
+            async with pool.use(second.me) as client:
+                assert not client.is_closed
         await until(lambda: client.is_closed, within=300)
         assert list(pool) == [first.me]
 

@@ -68,16 +68,18 @@ async def test_the_pools_follow_a_rolling_restart_a_kill_and_a_full_restart():  
         return opened[-1]
 
     async def ask_http():
-        return int((await http.pick().get("/")).content)
+        async with http.use() as session:
+            return int((await session.get("/")).content)
 
     async def ask_grpc():
-        return int(await channels.pick().unary_unary("/Pid/Ask")(b"", timeout=30))
+        async with channels.use() as channel:
+            return int(await channel.unary_unary("/Pid/Ask")(b"", timeout=30))
 
     async def load(ask):
         while True:
             try:
                 answers.append(await ask())
-            except (httpx.HTTPError, grpc.RpcError) as error:
+            except (httpx.HTTPError, grpc.RpcError, ConnectionError) as error:
                 failures.append(error)
                 await asyncio.sleep(0.05)
 

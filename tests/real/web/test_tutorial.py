@@ -253,7 +253,7 @@ async def test_no_request_through_the_pool_waits_long_for_a_frozen_replica(site)
         began = time.monotonic()
         try:
             outcome = (await site.post(f"/tenants/{turn % len(TENANTS)}")).status_code
-        except httpx.TransportError:
+        except httpx.TransportError, ConnectionError:
             outcome = "error"
         return time.monotonic() - began, outcome
 

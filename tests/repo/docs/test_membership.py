@@ -62,7 +62,8 @@ def test_the_recipes_of_the_guide_follow_a_gap():
         client = await network.add(votes=False, metadata={"rapid.sender": ""})
         network.spawn(client, keep_proxy_current(client, reload))
         async with client.pool(connect) as pool:
-            crashed = pool[voters[1].me]
+            async with pool.use(voters[1].me) as crashed:
+                assert not crashed.is_closed
             await miss_a_crash(network, voters, client)
             assert set(pool) == {voters[0].me, voters[2].me}
             await network.until(lambda: crashed.is_closed)

@@ -99,7 +99,10 @@ class Pool(Program):
 
     async def check(self, event):
         urls = {member.me.metadata["url"] for member in self.members}
-        assert [{pool.pick() for _ in range(3)} for pool in self.local.values()] == 3 * [urls]
+        for pool in self.local.values():
+            async with pool.use() as first, pool.use() as second, pool.use() as third:
+                assert {first, second, third} == urls
+        assert len(self.local) == 3
 
 
 class Quota(Program):
