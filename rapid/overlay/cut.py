@@ -41,7 +41,7 @@ class Removal:
     """``"left"``, or the cause that most of the monitoring members reported: ``"silent"`` (no answer),
     ``"refused"`` (nothing listens), ``"unhealthy"`` (the health check), ``"starved"`` (it got no lease while
     others did) or ``"replaced"`` (another process answers). The reason is local to each member. It is None if
-    no report has reached this member, and after a :class:`ViewGap`."""
+    no report has reached this member, after a :class:`ViewGap`, and for every failure on a client."""
 
     @property
     def member(self) -> Member:
