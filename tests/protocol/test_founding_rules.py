@@ -25,6 +25,7 @@ def test_a_process_founds_exactly_when_the_manual_says():
             is_chosen = facts.is_seed and facts.is_elected and not facts.may_miss_seedless
         else:
             is_chosen = facts.is_first_seed or (facts.knows_of_end and facts.is_first_running_seed)
+        is_chosen = facts.leads_majority or (is_chosen and not facts.has_stranger)
         founds = (
             facts.is_seedless or facts.is_first_survivor or (is_chosen and not facts.has_heard_of_cluster)
         )

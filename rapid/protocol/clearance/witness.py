@@ -183,11 +183,7 @@ class Witness:
         A platform also lists replicas that have not started, which go last. It may also list further
         addresses of this process, which are replaced by its own.
         """
-        context = self._context
-        known = [context.me if seed in self._aliases else seed for seed in seeds]
-        if context.options.witness_is_current and context.configuration is None:
-            # a release that cannot talk to the others must fail, and not look healthy in a cluster of its own
-            known.sort(key=lambda seed: seed not in self._silent_since)
+        known = [self._context.me if seed in self._aliases else seed for seed in seeds]
         return sorted(known, key=lambda seed: not self._is_fresh(self._closed_since.get(seed, inf), now))
 
     def on_list(

@@ -7,8 +7,10 @@ to every other. So at a first join with a long list:
    listed. A joiner's *rank* is the number of seeds before it. A *non-seed* has the last rank.
 2. The first seed broadcasts, and the others wait (see :class:`Role`). A waiter takes its *turn* to broadcast
    when no earlier seed has asked it for a while. As each asks the next running seed, only the earliest does.
-3. A seed that has found a member refers its waiters there, so that one view admits them all.
-4. A candidate with an older list counts only the new seeds that ask it. So in an election, a seed that hears
+3. The second seed is the *deputy*. Its turn comes early if the first seed is absent or abstains. It also
+   comes while the first seed keeps broadcasting, since that seed's list may be outdated.
+4. A seed that has found a member refers its waiters there, so that one view admits them all.
+5. A candidate with an older list counts only the new seeds that ask it. So in an election, a seed that hears
    no broadcast *searches* the front of the list, a little further each time.
 
 docs/internals/design.md, "Who waits for whom", says what ends each wait. The constants count in
@@ -34,6 +36,8 @@ ROUND = 3
 """A short round and the pause after it. A running seed asks again within this time and its patience."""
 SEED_WAIT, MAX_SEED_WAIT = 0.25, 4
 """The wait for one seed of a short list, and its limit."""
+START_TIME = 1 / 128
+"""The time for each seed of a long list in which an absent first seed may be about to start."""
 NON_SEED_WAITS = (1.25, 1, MAX_SEED_WAIT)
 """A non-seed's waits for silent seeds in a row. If a crowd passed over a busy seed, all would get busier."""
 WAIT_PER_LAG = 100
@@ -68,6 +72,8 @@ class JoinPacing:
         self._rank = 0
         self._quiet_from = -inf
         """When the silence of the earlier seeds begins. A later time makes a broadcaster wait again."""
+        self._leader: tuple[Endpoint, bool] | None = None
+        """For the deputy: the first seed, once it has asked, and whether it abstains."""
         self._draw = 0.0
         """A random fraction that spreads the non-seeds' turns, and the seeds that they ask first."""
         # Only a waiter acts on these. A broadcaster updates them, in case it waits again.
@@ -107,8 +113,20 @@ class JoinPacing:
         """The time from which this process broadcasts: one doubling of the rank adds half a timeout."""
         if not self._rank:
             return self._quiet_from
+        if self._rank == 1:
+            return self._quiet_from + self._wait_as_deputy()
         stagger = log2((self._rank + 1) / 2) / 2 + self.is_non_seed * self._draw * 2
         return self._quiet_from + 2 * self._patience + stagger * self._timeout
+
+    def _wait_as_deputy(self) -> float:
+        """Return the time that the second seed leaves to the first. One more broadcaster costs little."""
+        first = next(iter(self._places))
+        answer = self._contacts.answers.get(first)
+        if self._leader == (first, True) or answer in (Answer.MISNAMED, Answer.FOREIGN):
+            return 0.0
+        if self._leader == (first, False) or answer not in (None, Answer.CLOSED, Answer.SILENT):
+            return 2 * self._patience
+        return (START_TIME * len(self._places) + (SEED_WAIT if answer is None else 0)) * self._timeout
 
     def find_role(self, now: float) -> Role:
         return Role.SEQUENTIAL if not self.is_long else Role.WAITER if now < self._turn else Role.BROADCASTER
@@ -131,8 +149,6 @@ class JoinPacing:
         order, self._rank = self._contacts.rank_seeds(by_address=self._is_electing)
         self._places = {seed: place for place, seed in enumerate(order)}
         self._expect_crowd(len(order))
-        if not self._rank and now >= self._quiet_from:
-            self._quiet_from = -inf  # it keeps broadcasting when a witness moves silent seeds before it
 
     def on_requested(self, request: JoinRequest, now: float) -> bool:
         """Handle another joiner's request, and return whether it comes from a seed to ask next.
@@ -143,9 +159,16 @@ class JoinPacing:
         if not self.is_long:
             return self._contacts.answers.get(seed) is Answer.CLOSED
         place = self._places.get(seed, inf)
-        if place >= self._rank or (request.abstains and self._context.member.votes):
+        if place >= self._rank:
             return False
-        self.postpone(now + interval)  # an earlier seed is alive, so delay our own turn to broadcast
+        abstains = request.abstains and self._context.member.votes
+        if self._rank > 1 and not abstains:
+            self.postpone(now + interval)  # an earlier seed is alive, so delay our own turn to broadcast
+        elif self._rank == 1 and self._leader != (seed, abstains):
+            self._leader = seed, abstains
+            self.postpone(now)
+        if abstains:
+            return False
         if request.waits or (now < self._broadcast_at + interval and place > self._places[self._first]):
             return False  # of two broadcasters, stay at the earlier, to which the other will yield
         self._broadcaster, self._broadcast_at, self._search_depth = seed, now, 0

@@ -463,16 +463,6 @@ def test_an_address_that_keeps_refusing_is_the_last_seed_until_it_answers():
     assert me.witness.order_seeds([A, B, ME], me.now) == [A, B, ME]
 
 
-@pytest.mark.parametrize(("size", "is_current", "first"), [(0, True, A), (0, False, ME), (3, True, ME)])
-def test_a_joiner_with_a_current_list_is_first_only_when_the_others_answer(size, is_current, first):
-    me = Replica(size, witness_is_current=is_current)
-    for name, expected in (("other", first), ("", ME)):
-        me.lists(A)
-        assert me.witness.order_seeds([ME, A], me.now)[0] == first
-        me.hears(A, cluster_name=name)
-        assert me.witness.order_seeds([ME, A], me.now)[0] == expected
-
-
 def test_a_member_recognises_its_second_address_while_that_is_listed():
     me = Replica(0)
     me.lists(A, B)

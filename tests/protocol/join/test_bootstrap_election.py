@@ -181,8 +181,7 @@ def test_a_process_becomes_a_candidate_once_it_has_seen_enough_others() -> None:
 
 def test_a_process_is_not_a_candidate_while_a_lower_seed_asks_it() -> None:
     joiner = among(0, 1, 2, me=1, expected=2)
-    for number in (0, 2):
-        joiner.seeds[at(number)] = saying(JoinStatus.NOT_A_MEMBER, at(number))
+    joiner.seeds[at(0)] = saying(JoinStatus.NOT_A_MEMBER, at(0))
     for _ in range(5):
         joiner.joining.on_requested(JoinRequest(at(0), id_of("s"), 1, 10, 9, 3), joiner.now)
         joiner.run(1.0)
@@ -335,6 +334,25 @@ def test_a_process_is_a_candidate_again_once_its_own_grant_has_expired() -> None
     follower.on_seen(at(2), True, PATIENCE)
     assert not follower.is_candidate(0.499 + PATIENCE)
     assert follower.is_candidate(0.5 + PATIENCE)
+
+
+@pytest.mark.parametrize(("expected", "challenges"), [(2, True), (3, False)])
+def test_a_seed_challenges_a_lower_one_that_does_not_win_only_if_the_rest_suffice(expected, challenges):
+    second = candidate(0, 2, expected=expected, seeds=3)
+    for now in (0.0, PATIENCE - 0.001, PATIENCE):
+        for number in (0, 2):
+            second.on_requested(wanting_in(number, candidate=False), True, now)
+        assert second.challenges(now) == second.is_candidate(now) == (challenges and now == PATIENCE)
+
+
+def test_a_challenge_lets_a_vote_expire_but_does_not_end_it():
+    voter = candidate(me=5, seeds=9)
+    assert voter.grant(at(0), 0.0)
+    voter.on_challenged(at(1), 1.0)
+    assert not voter.grant(at(0), 1.0)
+    assert not voter.grant(at(1), PATIENCE - 0.001)
+    assert voter.grant(at(1), PATIENCE)
+    assert voter.grant(at(0), 2 * PATIENCE), "the challenger has fallen silent"
 
 
 def test_a_non_seed_grants_any_candidate_and_a_seed_only_lower_ones() -> None:

@@ -109,6 +109,39 @@ def test_the_others_elect_a_founder_if_the_first_seed_cannot_be_theirs(first, si
     assert size == SHORT or len(start.find_broadcasters()) <= 3
 
 
+@pytest.mark.parametrize("size", [7, LONG])
+@pytest.mark.parametrize(
+    ("fault", "first", "seconds"),
+    [
+        (refuses, None, 0.9),
+        (is_silent, None, 2.0),
+        (None, {"votes": False}, 0.5),
+        (None, {"cluster_name": "blog"}, 0.7),
+    ],
+    ids=["down", "silent", "non-voter", "other name"],
+)
+def test_the_second_seed_of_a_long_list_soon_takes_over_from_a_bad_first_one(fault, first, seconds, size):
+    start = Start(size, 3, first=first)
+    if fault is not None:
+        fault(start)
+    start.world.start(start.all if fault is None else start.rest)
+    start.expect_cluster(start.rest, seconds)
+
+
+@pytest.mark.parametrize("size", [LONG, pytest.param(250, marks=pytest.mark.verify)])
+@pytest.mark.parametrize("silent", [False, True], ids=["refusing", "silent"])
+def test_a_long_list_passes_over_an_outdated_first_seed_before_the_join_timeout(size, silent):
+    gone = [f"x{number}:7400" for number in range(size)]
+    start = Start(size, 3, first={"seeds": ["h00:7400", *gone]}, trace_limit=0)
+    for address in gone:
+        start.world.add(address)
+    if silent:
+        start.world.isolate(gone)
+    start.world.start(start.all)
+    start.expect_cluster(start.rest, start.world.settings.join_timeout)
+    assert len(start.list_cluster_ids()) == 1
+
+
 @pytest.mark.parametrize("size", [SHORT, LONG])
 @pytest.mark.parametrize("expected", [1, 3])
 def test_all_join_a_first_seed_whose_own_list_is_empty(expected, size):

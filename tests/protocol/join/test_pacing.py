@@ -56,7 +56,7 @@ def test_a_later_seed_asks_only_the_first_seed_and_its_neighbour_while_the_first
 def test_seeds_take_over_from_silent_ones_in_the_order_of_their_ranks():
     turns = [find_turn(rank) for rank in (1, 2, 4, 8, 32)]
     assert all(later > earlier + WAIT / 5 for earlier, later in pairwise(turns))
-    assert 2 * WAIT <= turns[0] < turns[-1] < 6 * WAIT
+    assert turns[0] < WAIT < 2 * WAIT <= turns[1] < turns[-1] < 6 * WAIT
 
 
 def test_a_broadcaster_founds_a_cluster_only_after_it_has_asked_every_seed():
@@ -133,12 +133,6 @@ def test_a_seed_whose_first_request_is_slow_uses_a_fuller_list_in_its_next_round
             else:
                 asked.append(output.to)
     assert asked == [at(3), at(4)], "a look-up after the round would come too late for the next"
-
-
-def test_a_broadcaster_finishes_its_round_at_once_when_a_witness_moves_silent_seeds_before_it():
-    joiner = Joiner(1, *LONG, founds=True)
-    joiner.attempt.on_discovered([*map(at, (*LONG[:9], 1, *LONG[9:]))])
-    assert [to for _, to, _ in list_asked(joiner, WAIT)] == [*map(at, LONG[1:])]
 
 
 def test_a_waiter_joins_only_the_crowd_of_the_earlier_of_two_broadcasters():

@@ -77,7 +77,10 @@ def list_outdated(network, size, outdated, known):
 
 @pytest.mark.each_value
 @pytest.mark.parametrize("is_silent", [False, True])
-@pytest.mark.parametrize(("size", "outdated", "known"), [(3, 1, 1), (3, 1, 3), (5, 1, 2), (5, 2, 2)])
+@pytest.mark.parametrize(
+    ("size", "outdated", "known"),
+    [(3, 1, 1), (3, 1, 3), (5, 1, 2), (5, 2, 2), (7, 1, 7), (9, 1, 1), (9, 1, 5)],
+)
 @virtual
 async def test_the_lowest_seeds_with_an_outdated_list_do_not_block_the_rest(
     network, size, outdated, known, is_silent
@@ -88,7 +91,15 @@ async def test_the_lowest_seeds_with_an_outdated_list_do_not_block_the_rest(
     assert not await start(network, options)
 
 
-@pytest.mark.parametrize(("size", "expected"), [(3, 3), pytest.param(20, 11, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("size", [3, 7])
+@virtual
+async def test_a_lowest_seed_that_expects_too_many_to_be_a_candidate_does_not_block_the_rest(network, size):
+    hosts, _, options = list_outdated(network, size, 1, size)
+    del options[hosts[0]]["bootstrap_expect"]
+    assert not (await start(network, options)).keys() - hosts[:1]
+
+
+@pytest.mark.parametrize(("size", "expected"), [(3, 3), pytest.param(20, 20, marks=pytest.mark.slow)])
 @virtual
 async def test_seeds_that_cannot_pass_over_an_outdated_list_name_it(network, size, expected):
     hosts, _, options = list_outdated(network, size, 1, size)
