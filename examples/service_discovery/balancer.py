@@ -1,6 +1,6 @@
 """Keep an nginx in front of those members of a cluster that serve HTTP. See README.md beside this file.
 
-python -m examples.service_discovery.balancer 127.0.0.1:7400 127.0.0.1:8080
+python -m examples.service_discovery.balancer 127.0.0.1:8080 127.0.0.1:7401 127.0.0.1:7402
 """
 
 import asyncio
@@ -33,22 +33,21 @@ class Balancer:
 
 
 async def follow(cluster: rapid.Cluster, balancer: Balancer) -> None:
-    """Give the balancer the backends of every view, until the member closes.
+    """Give the balancer the backends of every view, until the client closes.
 
     Members that fail together are removed in one view, so they cause one reload.
     """
     async for view in cluster.views():
-        backends = (one for one in view.members if one.metadata.get("role") == "backend" and not one.sick)
-        balancer.take([member.metadata["http"] for member in backends])
+        balancer.take([member.metadata["http"] for member in view.select(role="backend")])
 
 
-async def main(listen: str, http: str, *seeds: str) -> None:
+async def main(http: str, *seeds: str) -> None:
     task, loop = asyncio.current_task(), asyncio.get_running_loop()
     assert task is not None, "asyncio.run() has made one"
     # stop as at Ctrl-C; without a handler, nginx would outlive this process
     signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(task.cancel))
     with tempfile.TemporaryDirectory() as directory:
-        cluster = rapid.Cluster(listen, seeds=seeds, metadata={"role": "balancer"})
+        cluster = rapid.Cluster(seeds=seeds, client=True)
         async with Nginx(http, Path(directory), own_group=True) as nginx, cluster:
             await follow(cluster, Balancer(nginx, lambda found: print(f"{len(found)} backends", flush=True)))
 

@@ -43,6 +43,26 @@ def test_an_agent_is_chosen_only_on_request_or_as_the_last_resort(other, argumen
     assert find_ports(view_of(IDLE | {"role": "cache"}, other), **arguments) == (owners, leaders)
 
 
+@pytest.mark.parametrize("other", [{}, IDLE, {"role": "web"}, {"role": "web", SENDER_KEY: SICK}, None])
+@pytest.mark.parametrize("role", [None, "web", "absent"])
+@pytest.mark.parametrize("where", [None, lambda member: True, lambda member: member.endpoint.port > 1])
+def test_a_view_selects_the_members_of_the_ring_with_the_same_arguments(other, role, where):
+    view = view_of(IDLE | {"role": "web"}, *([] if other is None else [other]))
+    assert view.select(role=role, where=where) == view.ring(role=role, where=where).members
+
+
+def test_a_selection_keeps_the_order_of_the_view_and_ignores_weights():
+    view = view_of({"weight": "2"}, {"weight": "0"}, {})
+    assert view.select() == view.members
+
+
+@pytest.mark.parametrize("arguments", [{"role": 1}, {"where": "web"}, {"where": asyncio.sleep}])
+def test_a_selection_refuses_what_a_ring_refuses(arguments):
+    with pytest.raises(rapid.SettingsError) as raised:
+        view_of({}).select(**arguments)
+    assert raised.value.field in arguments
+
+
 @virtual
 async def test_an_application_keeps_its_keys_after_its_exclusive_work_has_ended(network):
     seed = network.address()

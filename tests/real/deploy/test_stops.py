@@ -229,16 +229,14 @@ async def balancer(stage):
     async with await asyncio.start_server(respond, "127.0.0.1", 0) as slow:
         metadata = {"role": "backend", "http": f"127.0.0.1:{slow.sockets[0].getsockname()[1]}"}
         seed, address = await stage.observe(metadata=metadata), f"127.0.0.1:{free_port()}"
-        server = stage.start(
-            "examples.service_discovery.balancer", ANY, address, seed, TMPDIR=str(stage.path)
-        )
+        server = stage.start("examples.service_discovery.balancer", address, seed, TMPDIR=str(stage.path))
         await stage.wait(lambda: list(stage.path.glob("*/nginx.pid")) and server.output)
         (pid_file,) = stage.path.glob("*/nginx.pid")
         stage.stack.callback(lambda: pid_file.exists() and os.kill(int(pid_file.read_text()), signal.SIGTERM))
         await stage.wait_for_answer("GET", f"http://{address}")
         held = asyncio.create_task(stage.http.get(f"http://{address}", headers={"hold": "yes"}))
         await stage.wait(lambda: arrived)
-        await stage.stop(server)
+        await stage.stop(server, members=0)  # a client is in no view
         assert ((await held).status_code, pid_file.exists()) == (200, False)
 
 

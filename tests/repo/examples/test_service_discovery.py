@@ -74,9 +74,10 @@ async def test_nginx_follows_the_views(tmp_path: Path) -> None:
     async with AsyncExitStack() as life:
         nginx = await life.enter_async_context(Nginx(http, tmp_path))
         assert (await get(http))[0] == 502
-        watcher = Cluster("127.0.0.1:0", settings=Settings.local(), metadata={"role": "balancer"})
-        await watcher.start()
-        life.push_async_callback(watcher.close)
+        seed = Cluster("127.0.0.1:0", settings=Settings.local())
+        await seed.start()
+        life.push_async_callback(seed.close)
+        watcher = await life.enter_async_context(Cluster(seeds=[seed.endpoint], client=True))
         following = asyncio.create_task(follow(watcher, Balancer(nginx, found.put_nowait)))
         life.push_async_callback(asyncio.wait, [following])
         life.callback(following.cancel)
@@ -85,7 +86,7 @@ async def test_nginx_follows_the_views(tmp_path: Path) -> None:
             await life.enter_async_context(await serve(backend))
             member = Cluster(
                 "127.0.0.1:0",
-                seeds=[watcher.endpoint],
+                seeds=[seed.endpoint],
                 settings=Settings.local(),
                 metadata={"role": "backend", "http": backend},
             )
