@@ -9,6 +9,7 @@ import os
 import secrets
 import sys
 from collections.abc import Awaitable, Callable
+from types import ModuleType
 from typing import Any
 from unittest import mock
 
@@ -16,6 +17,7 @@ import rapid
 from rapid.cli import main
 
 from .page_runner import PageRunner
+from .programs import defined_by
 
 
 async def a_cluster_with_tls(bench: PageRunner) -> None:
@@ -58,6 +60,13 @@ async def the_web_service(bench: PageRunner) -> None:
     """The page's earlier blocks can be imported as ``web``."""
     sys.modules["web"] = bench.module
     bench.stack.callback(sys.modules.pop, "web")
+
+
+async def the_draining_program(bench: PageRunner) -> None:
+    """The program of the guide to starting and stopping can be imported as ``worker``."""
+    sys.modules["worker"] = module = ModuleType("worker")
+    bench.stack.callback(sys.modules.pop, "worker")
+    vars(module).update(defined_by("applications.md", "def take_jobs"))
 
 
 OF_PAGES: dict[str, Callable[[PageRunner], Awaitable[None]]] = {

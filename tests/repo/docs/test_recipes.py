@@ -29,7 +29,7 @@ PROGRAMS = {
     "shop": "from flask",
     "hooks": "from shop import cluster",
     "tasks": "from celery",
-    "drain": "draining",
+    "drain": "def take_jobs",
 }
 """The modules of the guides that are tested here, each with what only its code has."""
 
@@ -119,9 +119,36 @@ def test_a_member_that_is_stopped_finishes_its_jobs_before_it_leaves(
     assert isinstance(joined, rapid.ViewChange)
     assert isinstance(updated, rapid.ViewChange)
     assert isinstance(left, rapid.ViewChange)
-    assert [one.metadata for one in updated.updated] == [{"role": "worker", "draining": "yes"}]
+    assert [one.metadata for one in updated.updated] == [{}]
     assert [one.left for one in left.removed] == [True]
     assert printed[-2:] == [f"draining since view {updated.view.version}", "all jobs are done"]
+
+
+@rapid.testing.virtual
+async def test_the_draining_program_finishes_each_job_in_a_rollout(
+    network: rapid.testing.VirtualNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    printed: list[tuple[float, str]] = []
+    program = defined_by(
+        "applications.md", "def take_jobs", print=lambda text, *_, **__: printed.append((network.now, text))
+    )
+    observer = await network.add()
+    monkeypatch.setenv("RAPID_SEEDS", str(observer.endpoint))
+
+    async def start(address: str) -> None:
+        monkeypatch.setenv("RAPID_LISTEN", address)
+        await program["main"]()
+
+    for worker in [network.launch(start) for _ in range(3)]:
+        await asyncio.sleep(5)
+        printed.clear()
+        stop = await network.stop(worker)
+        (began, first), (ended, second) = (line for line in printed if line[1] != "job")
+        assert (first, second) == ("draining since view", "all jobs are done")
+        assert 0 < ended - began <= 1
+        assert worker.endpoint not in observer.view
+        stop.end()
+    assert "failed=" not in network.timeline()
 
 
 @rapid.testing.virtual
