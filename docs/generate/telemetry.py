@@ -46,7 +46,8 @@ def sections() -> Iterator[str]:
     )
     order = list(LEVELS.values())
     events = sorted(logged_by(ROOT / "rapid"), key=lambda one: (order.index(one.level), one))
-    yield _tabulate_events(one for one in events if is_promised_event(one.event))
+    events = [logged for logged in events if is_promised_event(logged.event)]
+    yield _tabulate_events(events)
     yield "## Counters"
     yield (
         "Each key of `cluster.stats` is also a metric, once it is above zero. The part after a colon\n"
@@ -57,17 +58,10 @@ def sections() -> Iterator[str]:
     yield _tabulate_counters(filter(is_promised_counter, COUNTERS))
     yield "## Diagnostics"
     yield (
-        "These help to find the cause of a problem. Any release may rename or remove them, or change\n"
-        "their meaning, without an upgrade step."
+        "All other log events and counters help to find the cause of a problem. Any release may rename or\n"
+        "remove them without an upgrade step. In the source, `docs/generate/log_events.toml` explains each\n"
+        "event and field, and `rapid/_base/counters.py` each counter."
     )
-    yield "### Diagnostic log events"
-    yield _tabulate_events(one for one in events if not is_promised_event(one.event))
-    yield "### Diagnostic counters"
-    diagnostics = [name for name in COUNTERS if not is_promised_counter(name)]
-    rejections = [name for name in diagnostics if name.startswith("rejected:")]
-    yield _tabulate_counters(name for name in diagnostics if name not in rejections)
-    yield "The reasons of `rejected`, which `rapid/_base/counters.py` spells out, are:"
-    yield ", ".join(f"`{name}`" for name in rejections)
     yield "## Fields"
     yield (
         "An event omits a field that does not apply, such as `remedy`. A list of more than 20 endpoints\n"

@@ -1,7 +1,7 @@
 """The tasks that shared clients start for themselves at their first use, and never start again.
 
 Cancelling them with the work that happened to come first would break the client for the whole process. They
-run none of the application's code, so they need no lease. docs/guides/fencing.md lists the clients.
+run none of the application's code, so they need no lease. docs/reference/compatibility.md lists them.
 """
 
 import sys

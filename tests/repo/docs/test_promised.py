@@ -6,7 +6,9 @@ import re
 import pytest
 
 from docs.generate import api, pages, promised
+from docs.generate.log_events import MEANINGS
 from rapid import Settings
+from rapid._base.counters import COUNTERS
 from rapid.integrations.metrics import ALERTED
 
 from .blocks import ROOT
@@ -35,19 +37,19 @@ def listed():
 def test_the_counters_of_the_guides_and_alerts_are_promised(listed):
     metrics = find(r"\brapid_\w+_total\b") - listed["Metrics"]
     used = {name.removeprefix("rapid_").removesuffix("_total") for name in metrics}
-    used |= find(r"`([\w:]+)`") & (listed["Counters"] | listed["Diagnostic counters"])
+    used |= find(r"`([\w:]+)`") & COUNTERS.keys()
     assert used | {*ALERTED, "callbacks_failed"} <= listed["Counters"]
 
 
 def test_the_log_events_of_the_guides_are_promised(listed):
     used = find(r"(?m)^## `(.*)`$", [ROOT / "docs/operations/status.md"])
-    used |= find(r"`([^`\n]+)`") & (listed["Log events"] | listed["Diagnostic log events"])
+    used |= find(r"`([^`\n]+)`") & MEANINGS.keys()
     assert used <= listed["Log events"]
 
 
 def test_the_others_are_only_diagnostics(listed):
-    assert "fast_decisions" in listed["Diagnostic counters"] - listed["Counters"]
-    assert "a malformed file is skipped" in listed["Diagnostic log events"] - listed["Log events"]
+    assert "fast_decisions" in COUNTERS.keys() - listed["Counters"]
+    assert "a malformed file is skipped" in MEANINGS.keys() - listed["Log events"]
 
 
 def test_a_label_in_an_alert_promises_its_reason_and_no_other(monkeypatch):
