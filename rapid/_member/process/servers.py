@@ -12,10 +12,12 @@ from typing import Any
 type Observer = Callable[[signal.Signals], None]
 
 
-def is_under_uvicorn() -> bool:
-    """Return whether uvicorn handles SIGTERM, alone or as gunicorn's worker."""
+def is_under_asgi_server() -> bool:
+    """Return whether uvicorn handles SIGTERM, or gunicorn's own ASGI worker runs the caller."""
     server = getattr(sys.modules.get("uvicorn.server"), "Server", ())
-    return isinstance(getattr(signal.getsignal(signal.SIGTERM), "__self__", None), server)
+    if isinstance(getattr(signal.getsignal(signal.SIGTERM), "__self__", None), server):
+        return True
+    return "gunicorn.workers.gasgi" in sys.modules and find_gunicorn_worker() is not None
 
 
 def find_gunicorn_worker() -> Any:

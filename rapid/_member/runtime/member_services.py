@@ -146,7 +146,7 @@ class MemberServices:
     def follow_server(self) -> None:
         if not self.is_client and self._server_stop is None:
             run = cast("MemberRun", self._started_run)
-            self._server_stop = ServerStop(self, run, is_durable=self._arguments[2].durable)
+            self._server_stop = ServerStop(self, run, self._feed, is_durable=self._arguments[2].durable)
 
     def after_close(self, function: Callable[[], object]) -> None:
         self._feed.ended.add_done_callback(lambda _: function())

@@ -17,6 +17,7 @@ from rapid._member.runtime.services.stop import Stop
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
 from rapid.errors import StateError
 from rapid.views.view import ViewChange, ViewGap
+lazy from rapid._member.runtime.feed import Feed
 lazy from rapid._member.runtime.member_run import MemberRun
 lazy from rapid._member.runtime.services import Services
 
@@ -30,8 +31,8 @@ POLL = 0.5
 class ServerStop:
     """Follows the stop of the server that runs the current event loop, until the member has ended."""
 
-    def __init__(self, services: Services, run: MemberRun, *, is_durable: bool) -> None:
-        self._services, self._run, self._is_durable = services, run, is_durable
+    def __init__(self, services: Services, run: MemberRun, feed: Feed, *, is_durable: bool) -> None:
+        self._services, self._run, self._feed, self._is_durable = services, run, feed, is_durable
         self._stop = services.shared(Stop)
         self._loop = asyncio.get_running_loop()
         self._context = copy_context()  # a signal may interrupt code that runs under a lease
@@ -61,6 +62,8 @@ class ServerStop:
     async def _step_down(self) -> None:
         await self._asked.wait()
         await asyncio.sleep(SERVERS_SHARE * self._stop.timeout)
+        if self._feed.departs:
+            return
         log.info("the member hands off its work and its vote before its server has stopped")
         for block in self._run.lease.blocks:
             # the last requests may need a lock, also if no other member stays to grant it
@@ -75,8 +78,8 @@ class ServerStop:
         asked_among = None
         with closing(self._services.changes()) as changes:
             async for change in changes:
-                if isinstance(change, ViewChange | ViewGap):
+                if isinstance(change, ViewChange | ViewGap) and not self._feed.departs:
                     members = {member.node_id for member in change.view.members}
                     if members != asked_among:
                         asked_among = members
-                        self._run.update(None, False, {})  # refused if the member is alone, or is leaving
+                        self._run.update(None, False, {})  # refused if the member is alone
