@@ -441,13 +441,14 @@ def test_the_end_of_one_voter_does_not_restore_the_quorum() -> None:
 
 
 @pytest.mark.parametrize("votes", [True, False])
-def test_a_voter_that_was_asked_is_silent_until_it_answers(votes: bool) -> None:
+@pytest.mark.parametrize("lost", [True, False])
+def test_a_voter_that_was_asked_is_silent_until_it_answers(votes: bool, lost: bool) -> None:
     checked = Checked(votes=votes)
     checked.check.doubt(0.0)
     checked.run(2 * LAN.probe_interval)
     assert checked.check.silent == {voter: when for when, voter in checked.exchanged} != {}
     for _, voter in checked.exchanged:
-        checked.check.on_ack(voter, 3.0, lost=False)
+        checked.check.on_ack(voter, 3.0, lost=lost)
     assert not checked.check.silent
 
 
