@@ -10,7 +10,7 @@ from rapid.detection.alert_rules import split_by_observer
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.views.removals import Heard, Removed, main_reason
-from rapid.views.view import View, ViewChange, ViewGap
+from rapid.views.view import Change, View, ViewChange, ViewGap
 lazy from rapid.overlay.configuration import Configuration
 
 REMOVALS = 128
@@ -36,7 +36,16 @@ class Journal:
         because a durable voter keeps its node id."""
         self.listeners: list[Callable[[Configuration, Alert], None]] = []
         """Functions that are called with every new alert, on the library's thread."""
+        self._times: dict[type[Change], float] = {}
         self._reports = BoundedDict[NodeId, dict[tuple[Endpoint | None, Status], Heard]](SUBJECTS)
+
+    def note_time(self, change: Change) -> None:
+        """Remember the time of the last change of this kind. All new views are of one kind."""
+        self._times[ViewChange if isinstance(change, ViewGap) else type(change)] = clock()
+
+    def find_time(self, change: Change) -> float:
+        """Return when the last change of this kind was published."""
+        return self._times[type(change)]
 
     def alerted(self, about: Configuration, alert: Alert) -> None:
         """Record an alert and pass it to the listeners. In a mass join, one alert may cover all observers."""

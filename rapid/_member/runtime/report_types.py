@@ -44,6 +44,13 @@ class FailedRemoval(TypedDict):
     """Whether the member had announced its stop; None if the report's author might not have heard."""
 
 
+class Suspect(TypedDict):
+    """A member of the view that no working observer reaches."""
+
+    endpoint: str
+    reason: str | None
+
+
 class Eviction(TypedDict):
     age: float
     reason: str
@@ -158,6 +165,7 @@ class ViewLists(TypedDict):
     """The lists that grow with the view. A member sends them only on request."""
 
     members: NotRequired[list[str]]
+    suspects: NotRequired[list[Suspect]]
 
 
 class Report(State, Details, ViewLists):

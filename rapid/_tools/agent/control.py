@@ -10,15 +10,16 @@ from rapid._base.concurrency.futures import submit
 from rapid.errors import StateError, WaitTimeout
 lazy from rapid._member.runtime.clients.run import ClientRun
 lazy from rapid._member.runtime.member_run import MemberRun
-lazy from rapid._member.runtime.report_types import Report
+lazy from rapid._member.runtime.report_types import Report, is_in_view
 lazy from rapid._member.runtime.services.survey import survey
 lazy from rapid._member.ticks.status import ScheduleStatus
 lazy from rapid._member.transport.status_request import NoStatus
+lazy from rapid._tools.agent.assessment import Assessment, VoterQuery
 lazy from rapid._tools.agent.inquiry import ask_member, parse_report
 lazy from rapid.cluster import Cluster
 lazy from rapid.overlay.member import Endpoint, NodeId
 lazy from rapid.views.lock_status import LockStatus
-lazy from rapid.views.status import MemberStatus
+lazy from rapid.views.status import MemberState, MemberStatus
 lazy from rapid.views.view import View
 lazy from rapid.views.work_status import WorkStatus
 
@@ -32,6 +33,8 @@ VOTERS_ASKED = 3
 """The maximum number of voters that are asked why a member was removed."""
 ASKING_PAUSE = 0.25
 """The minimum seconds between two status queries to other members, which limit the rate of such requests."""
+REUSED = 0.5
+"""Seconds for which a voter's report is reused, so that more open pages add no requests."""
 
 
 class MemberControl:
@@ -45,6 +48,10 @@ class MemberControl:
         self._counts: Counter[str] = Counter() if counts is None else counts
         self._asking = asyncio.Lock()
         self._next_question = 0.0
+        self._assessing = asyncio.Lock()
+        self._voters: VoterQuery | None = None
+        self._assessment: tuple[float, Assessment] | None = None
+        """The last result of asking the voters, with its expiry time."""
 
     @property
     def endpoint(self) -> Endpoint:
@@ -128,22 +135,35 @@ class MemberControl:
             self._next_question = loop.time() + ASKING_PAUSE
         return await _run_on_library_loop(self._ask_others(run, address), run)
 
-    async def describe(self) -> Report | None:
-        """Return the member's report for ``rapid status``, or that of a client's server; None without one."""
+    async def assess(self) -> Assessment:
+        """Return the member's own report, and that of a voter, which knows who has failed."""
         try:
             run = self._cluster._services.require_bound()
         except StateError:
-            return None
+            return Assessment()
+        if not self.status.state.is_live:
+            return Assessment()
+        own = None if isinstance(run, ClientRun) else await _run_on_library_loop(_describe(run), run)
+        status = self.status
+        following = (MemberState.HEALTHY, MemberState.QUORUM_LOST, MemberState.DISCONNECTED)
+        if status.view is None or status.state not in following:
+            return Assessment(status.view, own)
+        if own is not None and is_in_view(own) and _votes(status.view, run.endpoint):
+            return Assessment(status.view, own, own)
+        return (await self._ask_voters(run, status.view, own))._replace(own=own)
 
-        async def describe() -> Report | None:
-            if isinstance(run, ClientRun):
-                with suppress(NoStatus):  # the client itself notices a server that has failed
-                    return run.server and await ask_member(run.transport, run.server, ASKING_TIMEOUT)
-                return None
-            encode = run.transport.status.describe
-            return None if encode is None else parse_report(encode(False))
-
-        return await _run_on_library_loop(describe(), run) if self.status.state.is_live else None
+    async def _ask_voters(self, run: MemberRun | ClientRun, view: View, own: Report | None) -> Assessment:
+        clock = asyncio.get_running_loop().time
+        async with self._assessing:
+            if self._assessment is not None:
+                expires, last = self._assessment
+                if clock() < expires and last.view is view:
+                    return last
+            self._voters = self._voters or VoterQuery(ASKING_TIMEOUT)
+            server = run.server if isinstance(run, ClientRun) else None
+            found = await _run_on_library_loop(self._voters.assess(run.transport, view, own, server), run)
+            self._assessment = clock() + REUSED, found
+            return found
 
     def _explain_timeout(self, advice: str) -> str:
         return self._cluster._feed.explain(
@@ -183,6 +203,16 @@ class MemberControl:
             "refusals": [refusals[by] for by in sorted(refusals)],
             "failures": [failures[version] for version in sorted(failures)],
         }
+
+
+def _votes(view: View, endpoint: Endpoint) -> bool:
+    member = view.member(endpoint)
+    return member is not None and member.votes
+
+
+async def _describe(run: MemberRun) -> Report | None:
+    encode = run.transport.status.describe
+    return None if encode is None else parse_report(encode(True))
 
 
 async def _run_on_library_loop[T](coroutine: Coroutine[Any, Any, T], run: MemberRun | ClientRun) -> T:

@@ -1,7 +1,10 @@
 """Keeps the history and the stream of events that the admin endpoint serves."""
 
 import asyncio
+import time
+import weakref
 
+from rapid._member.process.clock import clock
 from rapid._tools.agent.events import Events
 from rapid._tools.agent.reports import Report, now
 from rapid._tools.agent.view_history import ViewHistory
@@ -23,14 +26,18 @@ class Recorder:
         default = WindowedDetector(settings.detector_window, settings.detector_failures)
         name = getattr(detector, "__name__", None) or repr(detector or default)
         self.history = ViewHistory(settings.k, name, cluster._feed.journal.planned_stops)
-        self.history.hears_alerts = not cluster._options.client
+        self._cluster = weakref.ref(cluster)  # a recorder must not keep its member alive
         self.events = Events()
         self._alerts: list[Report] = []
 
-    def changed(self, change: Change) -> Report:
-        """Record a change, and return its report."""
+    def changed(self, change: Change, t: float | None = None) -> Report:
+        """Record a change, and return its report. ``t`` is the Unix time of an earlier one."""
         self._flush_alerts()
-        self.events.append(report := self.history.changed(change))
+        cluster, view = self._cluster(), self.history.view
+        if cluster is not None and view is not None:
+            me = view.member(cluster.endpoint)
+            self.history.hears_alerts = me is not None and me.votes
+        self.events.append(report := self.history.changed(change, t))
         return report
 
     def alerted(self, about: Configuration, alert: Alert) -> None:
@@ -55,7 +62,7 @@ class Recorder:
                 for heard in feed.journal.list_reports():
                     self.history.alerted((view.cluster_id, heard.version), heard.alert)
             for change in feed.current():
-                self.changed(change)
+                self.changed(change, time.time() - clock() + feed.journal.find_time(change))
             feed.listeners.append(self.changed)
             feed.journal.listeners.append(self.alerted)
 

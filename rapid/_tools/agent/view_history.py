@@ -1,18 +1,21 @@
 """The recent views of a member, and the reports that led to each removal."""
 
 import time
-from collections import deque
-from collections.abc import Container, Iterable, Sequence
+from collections import defaultdict, deque
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from rapid._member.parsing import normalize_address
 from rapid._member.process.clock import clock
+from rapid._member.runtime.member_report import RECENT
+from rapid._tools.agent.metadata import without_marks
 from rapid._tools.agent.reports import Report, as_alert, as_report
 from rapid._tools.agent.work_survey import Workers
-from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.alert import Alert, Status
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.overlay.rings import backward_ring, rings_of
+from rapid.protocol.lease.offers import is_idle
 from rapid.views.removals import Removed
 from rapid.views.status import MemberState
 from rapid.views.view import Change, View, ViewChange, ViewGap
@@ -53,7 +56,7 @@ class ViewHistory:
         self.changes: deque[Report] = deque(maxlen=VIEWS)
         """The latest changes, in order."""
         self.hears_alerts = True
-        """False for a client, which therefore cannot tell a restart from a move to a new cluster."""
+        """False for a client or a non-voter, which cannot tell a restart from a move to a new cluster."""
         self.workers = Workers()
         self._removals: deque[dict[str, Any]] = deque(maxlen=REMOVALS)
         self._alerts: dict[Origin, list[tuple[float, Alert]]] = {}
@@ -63,6 +66,8 @@ class ViewHistory:
         """The version since which this history is complete: its first view, or the one after a gap."""
         self._behind: dict[Endpoint, dict[str, Any]] = {}
         """The removals of the last cluster's members that have not followed into this one yet."""
+        self._suspects: tuple[View | None, Mapping[str, str | None]] = None, {}
+        """A view, and the members that a voter last found unreachable in it."""
         self._cached_rings: tuple[View, list[list[int]]] | None = None
 
     def alerted(self, origin: Origin, alert: Alert) -> Report:
@@ -79,9 +84,18 @@ class ViewHistory:
             kept.append((t, alert))
         return as_alert(t, alert)
 
-    def changed(self, change: Change) -> Report:
-        """Record the member's next change, such as a new view, and return its report."""
+    def suspect(self, view: View, suspects: Mapping[str, str | None]) -> None:
+        """Record whom a voter finds unreachable, and why. Any thread may call this."""
+        self._suspects = view, suspects
+
+    def changed(self, change: Change, t: float | None = None) -> Report:
+        """Record the member's next change, such as a new view, and return its report.
+
+        ``t`` is the Unix time of a change from before this record began.
+        """
         report = as_report(change, self.view)
+        if t is not None:
+            report["t"] = t
         self._make_room()
         if isinstance(change, ViewChange) and self.view is not None:
             report |= _describe_details(change, self.view)
@@ -133,42 +147,18 @@ class ViewHistory:
             self._cached_rings = view, orders
         return self._cached_rings[1]
 
-    def find_failed(self, me: str | None) -> list[Member]:
-        """Return the members of the view that no working observer reaches, as seen from the address ``me``.
-
-        A member works if ``me``, or another working member, observes it without reporting it. All others have
-        failed, also those whose observers have all failed too, so that nobody is left to report them.
-        Such a member is spared if it has reported others. It vouches for nobody, as it may have failed since.
-        """
-        view, rings = self.view, self.rings
-        if view is None or view is not self.view:  # another thread has just added a view
-            return []
-        alerts = list(self._alerts.get((view.cluster_id, view.version), ()))
-        down = {(one.observer, one.subject.node_id) for _, one in alerts if one.status is Status.DOWN}
-        members, working = view.members, {at for at, one in enumerate(view.endpoints) if str(one) == me}
-        if not (down and working):
-            return []
-        subjects = [dict(zip(ring[1:] + ring[:1], ring, strict=True)) for ring in rings]
-        for observer in (queue := list(working)):
-            for subject in {ring[observer] for ring in subjects} - working:
-                if (members[observer].endpoint, members[subject].node_id) not in down:
-                    working.add(subject)
-                    queue.append(subject)
-        reported = {subject for _, subject in down}
-        spared = {by for by, _ in down} - {one.endpoint for one in members if one.node_id in reported}
-        return [one for at, one in enumerate(members) if at not in working and one.endpoint not in spared]
-
-    def find_lost_voters(self, me: str, reported: Iterable[str]) -> list[str]:
-        """Return the voters that have failed, or that ``me`` reports: a non-voter hears few others."""
-        lost = {*reported, *(str(member.endpoint) for member in self.find_failed(me))}
-        return sorted(lost & {str(voter.endpoint) for voter in (self.view.voters if self.view else ())})
-
     def list_removals(self) -> list[dict[str, Any]]:
-        """Return the removals in order, without their reports."""
-        now, keys = time.time(), ("t", "endpoint", "cluster_id", "version", "outcome")
-        return [
-            {key: one[key] for key in keys} | {"age": round(now - one["t"])} for one in self._removals.copy()
-        ]
+        """Return the removals in order, without their reports. Recent failures have their ``metadata``."""
+        now, rows = time.time(), []
+        for removal in self._removals.copy():
+            row = {
+                key: removal[key] for key in ("t", "endpoint", "cluster_id", "version", "outcome", "reason")
+            }
+            row["age"] = round(now - removal["t"])
+            if row["outcome"] == "failed" and row["age"] < RECENT:
+                row["metadata"] = removal["metadata"]
+            rows.append(row)
+        return rows
 
     def why(self, endpoint: Endpoint) -> dict[str, Any]:
         """Return the member at an address, the alerts about it, and its removals, the latest first.
@@ -226,13 +216,16 @@ class ViewHistory:
         has_moved = before is not None and before.cluster_id != view.cluster_id
         if has_moved:
             self._behind = {}
+        suspected_in, suspects = self._suspects
         for removal in removed:
             about = alerts.get((removal.endpoint, removal.node_id), [])
             record = self._add_removal(t, removal, (view.cluster_id, view.version), skipped, about)
             if has_moved:
-                record["outcome"] = _explain_move(
-                    {alert.reason for _, alert in about}, removal.endpoint in view
-                )
+                told = suspects.get(str(removal.endpoint)) if suspected_in is before else None
+                reasons = {told, *(alert.reason.name.lower() for _, alert in about)}
+                record["outcome"] = _explain_move(reasons, removal.endpoint in view)
+                if record["outcome"] == "failed":
+                    record["reason"] = "refused" if "refused" in reasons else "silent"
             if record["outcome"] == "behind":
                 self._behind[removal.endpoint] = record
             if removal.endpoint not in view:
@@ -265,6 +258,7 @@ class ViewHistory:
             "k": self.k,
             "rings": sorted({ring for report in reports for ring in report["rings"]}),
             "reports": reports,
+            "metadata": dict(removal.metadata),
         }
         self._removals.append(record)
         return record
@@ -280,19 +274,20 @@ class ViewHistory:
         return change.removed
 
 
-def _explain_move(reasons: set[AlertReason], has_followed: bool) -> str:
+def _explain_move(reasons: set[str | None], has_followed: bool) -> str:
     """Return the outcome for a member of the previous cluster, from the reasons for which it was reported."""
-    if AlertReason.REFUSED in reasons or (AlertReason.SILENT in reasons and not has_followed):
+    if "refused" in reasons or ("silent" in reasons and not has_followed):
         return "failed"
     # observers cannot tell a process that has moved first from a new one
-    return "replaced" if reasons & {AlertReason.SILENT, AlertReason.REPLACED} else "behind"
+    return "replaced" if reasons & {"silent", "replaced"} else "behind"
 
 
 def _describe_details(change: ViewChange, before: View) -> Report:
     """Return the extra fields of a view's report, and omit those that are empty.
 
-    ``written`` names the agreed values that changed. ``offered`` lists the updated members that have only
-    entered or left a context.
+    ``written`` names the agreed values that changed. The other fields list updated members: ``offered``
+    those that have only entered or left a context, and ``handing_off`` those that have begun to give up their
+    exclusive work.
     """
     view, written = change.view, set[str]()
     if view.agreed_values is not before.agreed_values:
@@ -301,8 +296,22 @@ def _describe_details(change: ViewChange, before: View) -> Report:
             (before.agreed_values, view.agreed_values),
         ):
             written.update(value.name for value in one if other.get(value.name) != value)
-    offered = [str(member.endpoint) for member in change.updated if before.member(member.endpoint) == member]
-    return {key: names for key, names in (("written", sorted(written)), ("offered", offered)) if names}
+    details = defaultdict(list, written=sorted(written))
+    for member in change.updated:
+        if (old := before.member(member.endpoint)) is not None:
+            for kind in _classify_update(old, member):
+                details[kind].append(str(member.endpoint))
+    return {key: names for key, names in details.items() if names}
+
+
+def _classify_update(old: Member, new: Member) -> Iterator[str]:
+    if bool(old.sick) is not bool(new.sick):
+        yield "fell_sick" if new.sick else "recovered"
+        return
+    if (old.votes, without_marks(old.metadata)) == (new.votes, without_marks(new.metadata)):
+        yield "offered"
+    if is_idle(new) and not is_idle(old):
+        yield "handing_off"
 
 
 def _is_routine(change: Report) -> bool:

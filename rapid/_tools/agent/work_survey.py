@@ -7,6 +7,7 @@ from dataclasses import asdict
 from typing import Any
 
 from rapid._base.concurrency.originals import RLock
+from rapid._member.runtime.services.survey import LOCKS_PREFIX
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.offers import Offer
@@ -34,7 +35,8 @@ class Workers:
     def abandoned(self) -> list[dict[str, Any]]:
         """The contexts that no member offers any more, each with its last member and the time of the loss."""
         with self._lock:
-            return [self._abandoned[key] for key in sorted(self._abandoned)]
+            now, rows = time.time(), [self._abandoned[key] for key in sorted(self._abandoned)]
+            return [row | {"age": round(now - row["t"])} for row in rows]
 
     def follow(self, view: View) -> None:
         """Record the offers of the next view, and mark the contexts that have lost their last member."""
@@ -50,7 +52,9 @@ class Workers:
     def add(self, endpoint: Endpoint, blocks: Iterable[Offer | WorkStatus]) -> None:
         """Record that a member has entered these contexts."""
         with self._lock:
-            for block in (one for one in blocks if one.kind != "locks"):  # views name only their singleton
+            for block in blocks:
+                if block.kind == "locks" or block.name.startswith(LOCKS_PREFIX):
+                    continue  # nobody waits for a lock once no member has the context
                 self._offered[block.kind, block.name] = endpoint
                 self._abandoned.pop((block.kind, block.name), None)
 

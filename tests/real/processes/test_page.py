@@ -14,6 +14,7 @@ import pytest
 import rapid
 from rapid._tools.agent.address import admin_endpoint
 from rapid.admin import Admin
+from rapid.cli.certificate_authority import CertificateAuthority, alternative_names
 from rapid.testing import Network
 from tests.support import waiting
 from tests.support.ports import free_endpoints, free_port
@@ -293,22 +294,24 @@ async def test_twenty_members_on_both_sides_of_a_partition_and_on_a_phone():
 
 
 @pytest.mark.skipif(NGINX is None, reason="no nginx here")
-async def test_behind_nginx_only_the_token_opens_the_page(fleet, tmp_path):
+async def test_behind_nginx_with_tls_only_the_token_opens_the_page(fleet, tmp_path):
+    issued = CertificateAuthority.found_in(tmp_path).certify("proxy", alternative_names(["127.0.0.1"]), 1)
     (token := tmp_path / "token").write_text("s3cr3t\n")
     agent, url = await start(fleet, *LAN, "--admin-token-file", str(token))
     kinds, port = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"), free_port()
     folders = " ".join(f"{kind}_temp_path {tmp_path / kind};" for kind in kinds)
     (configuration := tmp_path / "nginx.conf").write_text(
         f"daemon off; master_process off; pid {tmp_path}/pid; events {{}}"
-        f" http {{ access_log off; {folders} server {{ listen 127.0.0.1:{port};"
+        f" http {{ access_log off; {folders} server {{ listen 127.0.0.1:{port} ssl;"
+        f" ssl_certificate {issued.certificate}; ssl_certificate_key {issued.key};"
         f" location /bare/ {{ proxy_pass {url}; }}"
         f" location /host/ {{ proxy_pass {url}; proxy_set_header Host rapid.example.org; }} }} }}"
     )
     with started(NGINX, "-e", "stderr", "-c", str(configuration)):
         await waiting.until((tmp_path / "pid").exists)  # it is written once the port listens
-        async with opened("about:blank") as page:
+        async with opened("about:blank", ignore_https_errors=True) as page:
             for size, prefix in enumerate(("bare", "host"), 2):
-                await page.goto(f"http://127.0.0.1:{port}/{prefix}/")
+                await page.goto(f"https://127.0.0.1:{port}/{prefix}/")
                 await header(page, "Token needed")
                 assert not re.search(r"\d|None", await page.inner_text("body") + await page.title())
                 await log_in(page, "wrong")

@@ -20,14 +20,14 @@ DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 390, "height": 780}
 
 
 @asynccontextmanager
-async def opened(url, scheme="light"):
+async def opened(url, scheme="light", **options):
     """Yield a page in a browser of its own. Errors of its script fail the test."""
     problems = []
     expect.set_options(timeout=WITHIN * 1000)  # a busy machine exceeds the default of 5 s
     async with playwright.async_playwright() as play:
         browser = await play.chromium.launch(executable_path=BROWSER)
         try:
-            context = await browser.new_context(viewport=DESKTOP, color_scheme=scheme)
+            context = await browser.new_context(viewport=DESKTOP, color_scheme=scheme, **options)
             context.set_default_timeout(WITHIN * 1000)
             context.on("weberror", lambda error: problems.append(str(error.error)))
             context.on("console", lambda said: problems.append(said.text) if said.type == "error" else None)

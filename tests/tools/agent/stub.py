@@ -9,8 +9,10 @@ from typing import Any, get_origin, get_type_hints
 
 from rapid import Endpoint, Member, NodeId, RapidError, Removal, StateError, View, ViewChange, WorkStatus
 from rapid._member.runtime.report_types import Report
+from rapid._member.runtime.suspects import find_suspects
 from rapid._tools.agent.admin import Admin, Exposition, ReadPlacement
 from rapid._tools.agent.admin_access import AdminAccess
+from rapid._tools.agent.assessment import Assessment
 from rapid._tools.agent.events import Events
 from rapid._tools.agent.reports import now
 from rapid._tools.agent.server import bound, serving
@@ -19,6 +21,7 @@ from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.integrations.health import problems
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId
+from rapid.views.removals import Heard
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.translator import view_of
 
@@ -52,6 +55,7 @@ class Stub:
         self.status = MemberStatus(MemberState.HEALTHY, None)
         self.commands: list[str] = []
         self.refusal: RapidError | None = None
+        self._heard: list[Heard] = []
         self.stats = Counter({"frames_sent": 3})
 
     @property
@@ -78,11 +82,19 @@ class Stub:
     async def survey_work(self, search: str) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
         return dict(self.work)
 
+    async def assess(self) -> Assessment:
+        report = await self.describe()
+        return Assessment(self.record.view, report, report)
+
+    def find_suspects(self) -> dict[Endpoint, str | None]:
+        return find_suspects(self.configuration, at(0), self._heard)
+
     async def describe(self) -> dict[str, Any] | None:
         if (view := self.record.view) is None:
             return None
         return {
             **{key: [] if get_origin(kind) is list else None for key, kind in get_type_hints(Report).items()},
+            "suspects": [{"endpoint": str(at), "reason": why} for at, why in self.find_suspects().items()],
             **problems(self.status),
             "endpoint": str(at(0)),
             "state": self.record.state.value,
@@ -123,9 +135,17 @@ class Stub:
         """The next view."""
         old = self.configuration
         members = {m.endpoint: m for m in (old.members if old is not None else ())}
+        suspects = {} if old is None else self.find_suspects()
         gone = [
-            Removal(endpoint, members[endpoint].node_id, endpoint in set(left))
-            for endpoint in (*removed, *left)
+            Removal(
+                last.endpoint,
+                last.node_id,
+                last.endpoint in set(left),
+                last.metadata,
+                last.votes,
+                suspects.get(last.endpoint),
+            )
+            for last in map(members.get, (*removed, *left))
         ]
         for removal in gone:
             del members[removal.endpoint]
@@ -153,6 +173,7 @@ class Stub:
         for ring in rings:
             about = Member(whom.endpoint, whom.node_id)
             alert = Alert(observers[ring], about, status, 1 << ring, reason)
+            self._heard.append(Heard(0.0, configuration.version, alert))
             origin = (str(configuration.cluster_id), configuration.version)
             told = {**self.record.alerted(origin, alert), "version": configuration.version}
             self.events.append(now("alerts", alerts=[told]))

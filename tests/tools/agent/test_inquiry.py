@@ -27,7 +27,7 @@ def report():
         await network.crash(victim)
         await asyncio.sleep(30)
         async with rapid.locks(member) as locks, locks.hold("invoice"):
-            return await MemberControl(member).describe()
+            return (await MemberControl(member).assess()).own
 
     found = VirtualNetwork().run(main)
     assert [name for name in ("work", "locks_held", "failures", "counters") if not found[name]] == []

@@ -167,12 +167,12 @@ async def test_why_is_one_click_away() -> None:
         # from the history, from a report, and from the member
         await page.locator(f"#changes .failed button[data-endpoint='{at(4)}']").click()
         await contains(page, "#why caption", "Removed as failed in view 2")
-        await contains(page, "#why caption", "reported on 10 of 10 rings")
+        await contains(page, "#why caption", "because it did not answer probes")
         await count(page, "#why tbody tr", 10)
         await page.get_by_role("button", name="close").click()
         await page.locator(f"#alerts button[data-endpoint='{at(7)}']").click()
         await text(page, "#why caption", "Reported now")
-        await contains(page, "#why tbody tr:first-child", "down (refused)")
+        await contains(page, "#why tbody tr:first-child", "its host refused connections")
         stub.alert(at(7), [3], reason=AlertReason.SILENT)
         await count(page, "#why tbody tr", 4)
         await tile(page, at(4)).click()
@@ -210,7 +210,7 @@ async def test_a_member_is_selected_by_keyboard() -> None:
         await expect(tile(page, at(2))).to_be_focused()
 
 
-async def test_every_failed_member_is_shown_as_failed() -> None:
+async def test_every_failed_member_is_marked() -> None:
     """Also one whose observers have all failed with it, so that nobody reports it."""
     stub = Stub()
     stub.change(member(number) for number in range(40))
@@ -223,9 +223,10 @@ async def test_every_failed_member_is_shown_as_failed() -> None:
         await count(page, ".tile", 40)
         for endpoint in failed - {unreported}:
             observers = configuration.observers(endpoint)
-            stub.alert(endpoint, [ring for ring in range(10) if observers[ring] not in failed])
-        await count(page, ".tile.failed", len(failed))
-        await expect(tile(page, unreported)).to_have_class("tile failed")
+            rings = [ring for ring in range(10) if observers[ring] not in failed]
+            stub.alert(endpoint, rings, reason=AlertReason.REFUSED)
+        await count(page, ".tile.failed", len(failed) - 1)
+        await expect(tile(page, unreported)).to_have_class("tile unreachable")
         stub.change(removed=failed)
         # they are still there after their removal, until they return
         await contains(page, "[role=group]:first-child .heading", "Failed and removed")
@@ -353,7 +354,7 @@ async def test_five_hundred_members() -> None:
     async with shown(stub) as page:
         await count(page, ".tile", 500)
         for number in range(100, 125):
-            stub.alert(at(number), range(10))
+            stub.alert(at(number), range(10), reason=AlertReason.REFUSED)
         await count(page, "#alerts li", 25)
         await count(page, ".tile.failed", 25)
         await tile(page, at(300)).click()
@@ -526,7 +527,7 @@ async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_
         await until(lambda: a.view.size == b.view.size == 2)
         await count(page, ".tile.failed", 1)
         await tile(page, c.endpoint).click()
-        await contains(page, "#why", "down (refused)")
+        await contains(page, "#why", "because its host refused connections")
         assert await page.locator("img, .tile b:has(img)").count() == 0
         assert all(one.startswith(f"{url}/") for one in requested)
 

@@ -11,7 +11,7 @@ from .test_diagnosis import start, status, work
 
 
 async def verdict(member):
-    return judge(member.status, await MemberControl(member).describe(), [])
+    return judge(member.status, await MemberControl(member).assess())
 
 
 async def until_titled(network, member, title):
@@ -70,8 +70,8 @@ def test_an_evicted_member_is_rejoining():
 def test_no_member_is_green_unless_it_is_ready():
     async def main(network):
         [member] = await start(network, 1)
-        report = await MemberControl(member).describe()
-        assert judge(member.status, report, []).level == "good"
+        known = await MemberControl(member).assess()
+        assert judge(member.status, known).level == "good"
         blocked = {"ready": False, "work_blocked": True, "reason": "no lease"}
         for changes, title in [
             ({"state": "leaving", "ready": False}, "Leaving"),
@@ -81,7 +81,7 @@ def test_no_member_is_green_unless_it_is_ready():
             ({"network_degraded": True}, "Network degraded"),
             ({"certificates_rejected": "it is empty"}, "Certificates rejected"),
         ]:
-            found = judge(member.status, report | changes, [])
+            found = judge(member.status, known._replace(own=known.own | changes))
             assert (found.title, found.level == "good") == (title, False)
 
     VirtualNetwork().run(main)

@@ -221,7 +221,7 @@ def crash(stub, members):
 
 
 def failed(stub):
-    return {one.endpoint for one in stub.record.find_failed(str(at(0)))}
+    return set(stub.find_suspects())
 
 
 @pytest.mark.parametrize("size", [8, 12, 20])
@@ -230,7 +230,6 @@ def test_a_survivor_that_reports_has_not_failed_with_its_observers(size):
     assert observers & set(stub.configuration.subjects(survivor))
     crash(stub, observers)
     assert failed(stub) == observers
-    assert stub.record.find_lost_voters(str(at(0)), []) == sorted(map(str, observers))
 
 
 def test_a_member_that_is_reported_has_failed_whatever_it_reported_before():

@@ -3,17 +3,18 @@
 const POLL = 1000;        // milliseconds between two requests for the verdict
 const STALE = 5000;       // milliseconds without an answer after which the data is not current
 const TIMEOUT = 15000;    // milliseconds for one request
+const RECENT = 600;       // seconds for which a failure stays on the page
 const TOKEN_KEY = `rapid token ${location.pathname}`;
 
 let token = sessionStorage.getItem(TOKEN_KEY);  // lasts as long as the tab, and is sent only in a header
 let verdict = null;                             // the answer to GET /verdict; null before the first
 let answeredAt = Date.now();                    // when that answer came
 let failure = null;                             // the error of the last request for it
-let view = { members: [], rings: [], alerts: [], failed: [] };  // GET /view
+let view = { members: [], rings: [], alerts: [] };              // GET /view
 let past = { changes: [], removals: [], at: 0 };                // GET /views, and when it came
 let placement = { members: {}, unplaced: [], moves: [] };       // GET /placement
-let work = { work: {} };                                        // GET /work
-let found = { work: {} };                                       // GET /work?search=, and that text
+let work = { work: {}, last: {} };                              // GET /work
+let found = { work: {}, last: {} };                             // GET /work?search=, and that text
 let reports = new Map();                                        // node id and kind -> the reports about one process
 
 async function ask(path) {
@@ -30,7 +31,7 @@ function repeat(pause, refresh) {
   (async () => {
     while (true) {
       const woken = new Promise(resolve => { wake = resolve; });
-      if (failure?.status !== 401) await refresh().finally(drawSoon);
+      if (failure?.status !== 401 || refresh === refreshView) await refresh().finally(drawSoon);
       await Promise.race([woken, new Promise(resolve => setTimeout(() => resolve(), pause))]);
     }
   })();
@@ -55,13 +56,21 @@ async function refreshView() {
 const askWork = path => ask(path).catch(error => ({ work: {}, problem: error.message }));
 const search = () => byId("filter").value.trim();
 
+// Add `last`: the latest answer of each member that is silent now
+function withLast(answer, before) {
+  const known = Object.entries({ ...before.last, ...Object.fromEntries(Object.entries(before.work).filter(([, blocks]) => blocks)) });
+  return { ...answer, last: Object.fromEntries(known.filter(([endpoint]) => answer.problem || answer.work[endpoint] === null)) };
+}
+
 async function refreshWork() {
-  work = await askWork("work");
+  work = withLast(await askWork("work"), work);
 }
 
 async function refreshSearch() {
   const text = search();
-  if (text) found = { ...await askWork(`work?search=${encodeURIComponent(text)}`), text };
+  if (!text) return;
+  const answer = await askWork(`work?search=${encodeURIComponent(text)}`);
+  found = { ...withLast(answer, found.text === text ? found : work), text };
 }
 
 async function refreshPlacement() {
@@ -79,6 +88,7 @@ function groupAlerts(alerts) {
 }
 
 const isCurrent = () => !failure && Date.now() - answeredAt < STALE;
+const hearsAll = () => verdict?.voter === view.endpoint;  // only voters receive all reports
 const size = () => view.members.length;
 const position = endpoint => view.members.findIndex(member => member.endpoint === endpoint);
 const observersOf = member => view.rings.map(ring => ring[(ring.indexOf(member) + 1) % ring.length]);
@@ -92,18 +102,24 @@ const metadataOf = member => Object.entries(member.metadata).filter(([name]) => 
 function recentlyFailed() {
   const latest = new Map(past.removals.map(removal => [removal.endpoint, removal]));
   view.members.forEach(member => latest.delete(member.endpoint));
-  return [...latest.values()].filter(({ outcome, age }) => outcome === "failed" && age + (Date.now() - past.at) / 1000 < 600)
-    .map(({ endpoint, t }) => ({ endpoint, node_id: `removed ${endpoint}`, metadata: {}, removed: clock(t) }));
+  return [...latest.values()].filter(({ outcome, age }) => outcome === "failed" && age + (Date.now() - past.at) / 1000 < RECENT)
+    .map(({ endpoint, t, metadata = {} }) => ({ endpoint, node_id: `removed ${endpoint}`, metadata, removed: clock(t) }));
 }
 
 // Return a class for the colour, a status and its explanation
 function condition(member) {
   const report = reports.get(member.node_id);
   if (member.removed) return ["failed", `removed ${member.removed}`, ""];
-  if (view.failed.includes(member.endpoint)) return ["failed", "failed", ": no working observer reaches it"];
+  const reason = verdict.suspects[member.node_id];
+  // from here, a member that is cut off looks like one that has lost power, and one that has moved on like a new process
+  if (reason === "replaced") return ["unreachable", "restarted or moved", `: ${REASONS.replaced}`];
+  if (reason === null || reason === "silent") return ["unreachable", "unreachable", ": it has failed, or is cut off from this side"];
+  if (reason) return ["failed", "failed", `: ${REASONS[reason] ?? reason}`];
   if (report?.alerts.some(alert => alert.status === "leaving")) return ["reported", "leaving", ""];
   if (report) return ["reported", "reported", ` by ${reportedBy(report)}`];
-  return member.sick ? ["sick", "sick", `: ${isolated(member.sick)}`] : ["", "in the view", verdict.client ? "" : ": no observer reports it"];
+  if (member.sick) return ["sick", "sick", `: ${isolated(member.sick)}`];
+  if (!verdict.voter && member.endpoint !== view.endpoint) return ["unknown", "state unknown", ": no voter says whether it runs"];
+  return ["", "in the view", hearsAll() ? ": no observer reports it" : ""];
 }
 
 function reportedBy(report) {

@@ -2,6 +2,7 @@
 
 let selected = null;  // its endpoint
 let explained = "";   // identifies the explanation that is shown
+let lastMetadata = null;  // of its last removal, from that explanation
 
 function drawDetails() {
   byId("member").hidden = selected === null;
@@ -9,9 +10,11 @@ function drawDetails() {
   if (selected === null) return;
   const index = position(selected), member = view.members[index];
   put("member-title", selected);
+  const removal = past.removals.findLast(({ endpoint }) => endpoint === selected);
   const [, word, details] = member ? condition(member) : ["", "not a member now", ""];
-  put("condition", `${capital(word + details)}.`);
-  const facts = !member ? [] : [
+  // without a connection no explanation follows
+  put("condition", `${capital(word + details)}.${!member && removal && !byId("why").querySelector("table") ? ` ${explainRemoval(removal)}` : ""}`);
+  const facts = !member ? metadataOf({ metadata: removal?.metadata ?? lastMetadata ?? {} }) : [
     ["node id", member.node_id], view.someVote && ["votes", member.votes ? "yes" : "no"], ...Object.entries(member.metadata),
     placedOn(selected).length && ["holds", holds(selected, Infinity)], ...workOf(selected, Infinity).map(line => ["runs", line]),
   ].filter(fact => fact && fact[0] !== "rapid.exclusive");
@@ -28,45 +31,55 @@ async function drawWhy() {
   const question = JSON.stringify([selected, view.digest, view.alerts.filter(alert => alert.subject === selected)]);
   if (question === explained || !isCurrent()) return;
   explained = question;
-  let content;
+  let content, metadata = null;
   try {
     const why = await ask(`why?endpoint=${encodeURIComponent(selected)}`);
+    metadata = why.removals[0]?.metadata;
     const failures = why.failures ?? [];  // from other members, since one that does not vote receives few reports
     const unseen = failures.filter(({ version }) => !why.removals.some(removal => removal.version === version));
     content = [
       ...(why.refusals ?? []).map(({ by, reason }) => element("p", "", `${by} refuses it: ${reason}.`)),
       ...(why.alerts.length ? [reportTable("Reported now", why.alerts)] : []),
-      ...[...why.removals, ...unseen.map(({ version }) => ({ version, outcome: "failed", reports: [], rings: [] }))]
+      ...[...why.removals, ...unseen.map(({ version }) => ({ version, outcome: "failed", reports: [] }))]
         .map(removal => removalTable(removal, failures.find(({ version }) => version === removal.version))),
     ];
   } catch (error) {
     content = [element("p", "quiet", error.message)];
     if (error.status !== 404) setTimeout(() => { explained = ""; }, POLL);
   }
-  if (question === explained) fill(byId("why"), content);
+  if (question !== explained) return;
+  fill(byId("why"), content);
+  lastMetadata = metadata;
+  drawSoon();
 }
 
-function removalTable({ outcome, version, t, reports, rings, k }, failure) {
+function explainRemoval(removal) {
+  const { outcome, version, t, reason } = removal;
+  const because = outcome === "failed" && REASONS[reason] ? `, because ${REASONS[reason]}` : "";
+  return `${outcome === "failed" ? "Removed as failed" : capital(outcomeOf(removal))} in view ${version}${t ? ` at ${clock(t)}` : ""}${because}.`;
+}
+
+function removalTable(removal, failure) {
+  const { outcome, reports } = removal, reason = removal.reason ?? failure?.reason;
   const others = (outcome === "failed" && failure?.observers || []).filter(observer => !reports.some(alert => alert.observer === observer));
-  const alerts = [...reports, ...others.map(observer => ({ observer, status: "down", reason: failure.reason, rings: [] }))];
-  const by = others.length ? `by ${plural(unique(alerts.map(alert => alert.observer)).length, "observer")}` : `on ${rings.length} of ${k} rings`;
-  const title = `${outcome === "failed" ? "Removed as failed" : capital(OUTCOMES[outcome])} in view ${version}${t ? ` at ${clock(t)}` : ""}`;
-  return reportTable(title + (outcome === "failed" && alerts.length ? `, reported ${by}` : ""), alerts);
+  const alerts = [...reports, ...others.map(observer => ({ observer, status: "down", reason: failure.reason }))];
+  const by = outcome === "failed" && alerts.length ? ` ${plural(unique(alerts.map(alert => alert.observer)).length, "observer")} reported it.` : "";
+  return reportTable(explainRemoval({ ...removal, reason }) + by, alerts);
 }
 
 function reportTable(title, alerts) {
   const row = (kind, cells) => element("tr", "", ...cells.map(cell => element(kind, "", cell)));
-  const rows = alerts.map(({ t, observer, status, reason, rings }) =>
-    row("td", [t ? clock(t) : "–", observer, reason ? `${status} (${reason})` : status, rings.join(", ") || "–"]));
-  const head = rows.length ? [element("thead", "", row("th", ["time", "observer", "report", "rings"]))] : [];
+  const rows = alerts.map(({ t, observer, status, reason }) => row("td", [t ? clock(t) : "–", observer, REASONS[reason] ?? status]));
+  const head = rows.length ? [element("thead", "", row("th", ["time", "observer", "report"]))] : [];
   return element("table", "", element("caption", "", title), ...head, element("tbody", "", ...rows));
 }
 
 function select(endpoint, moveFocus) {
   selected = endpoint === selected && !moveFocus ? null : endpoint;
-  explained = "";
+  [explained, lastMetadata] = ["", null];
   fill(byId("why"), []);
   draw();
+  if (selected !== null) byId("member").scrollIntoView({ block: "nearest" });  // on a phone it is below the tiles
   if (selected !== null && moveFocus) byId("member-title").focus();
 }
 

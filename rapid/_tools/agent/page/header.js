@@ -3,19 +3,35 @@
 function heading() {
   if (failure?.status === 401) return { title: token ? "Wrong token" : "Token needed", level: "warning", text: "Enter this member's RAPID_ADMIN_TOKEN." };
   if (failure?.status === 403) return { title: "No access", level: "bad", text: `${capital(failure.message)}.` };
+  if (isCurrent() && verdict?.level === "good") return workHeading() ?? verdict;
   if (isCurrent()) return verdict ?? { title: "Connecting", level: "warning", text: "" };
   const cause = failure?.status ? capital(failure.message) : "The member does not answer";
   const age = verdict ? ` The page shows its state of ${clock(answeredAt / 1000)}.` : "";
   return { title: "No connection", level: "bad", text: `${cause}.${age}`, remedy: "Check that it runs; the page reconnects by itself." };
 }
 
+// The verdict is about this member alone, but the header must not be green beside a problem in the Work panel.
+function workHeading() {
+  const problems = listWork().flatMap(({ name, problems }) => problems.map(problem => ({ ...problem, name })));
+  const text = listItems(problems.map(({ name, text }) => `${name}: ${text}`), problems.length, NAMED);
+  return problems.length ? { title: problems[0].title, level: "warning", text: `${text}.` } : null;
+}
+
+// Show the advice, or one line with the advice folded below it. A command gets a line of its own.
+function drawAdvice({ text, remedy = "", brief = "" }) {
+  put("brief", brief);
+  put("advice", text);
+  const parts = remedy.split(/'(rapid [^']* --admin [^']*)'/);
+  fill(byId("remedy"), parts.map((part, index) => element(index % 2 ? "code" : "span", "", part)));
+  if (byId("unfold").hidden !== !brief) [byId("unfold").hidden, byId("more").open] = [!brief, !brief];
+}
+
 function drawHeader() {
-  const { title, level, text, remedy } = heading();
+  const { title, level, ...advice } = heading();
   const needsLogin = failure?.status === 401, hasData = Boolean(verdict) && !needsLogin;
   const isOld = !isCurrent() || ["closed", "evicted", "no_view"].includes(verdict?.code);  // such a member keeps its last view
   put("state", title);
-  put("advice", text);
-  put("remedy", remedy ?? "");
+  drawAdvice(advice);
   put("summary", !isOld && size() ? summary() : "");
   byId("health").dataset.kind = level;
   put("version", String(view.version ?? "–"));
@@ -36,7 +52,8 @@ function summary() {
   const count = test => view.members.filter(test).length;
   const voters = count(member => member.votes);
   const troubles = {
-    failed: view.failed.length, reported: count(member => condition(member)[0] === "reported"), sick: count(member => member.sick),
+    ...Object.fromEntries(["failed", "unreachable", "reported"].map(kind => [kind, count(member => condition(member)[0] === kind)])),
+    sick: count(member => member.sick),
     "failed and removed": recentlyFailed().length,
   };
   return (verdict.client ? "This client follows " : "") + [

@@ -6,15 +6,18 @@ const OUTCOMES = {
   replaced: "restarted, or moved to a new cluster", behind: "did not follow to a new cluster",
 };
 
+const UPDATES = { fell_sick: "fell sick", recovered: "recovered", handing_off: "began to hand off", offered: "changed contexts" };
+const REJOINED = "rejoined after an eviction";
+
 const expanded = new Set();  // the lists that name all their members
 let newest = null;           // the time of the newest change that was drawn
 
 function drawHistory() {
-  const times = new Set(past.changes.map(change => change.t));
-  const removals = Map.groupBy(past.removals, one => times.has(one.t) ? one.t : `${one.cluster_id} ${one.version}`);
+  const idOf = ({ cluster_id, version }) => `${cluster_id} ${version}`;
+  const views = new Set(past.changes.filter(change => change.view).map(idOf)), removals = Map.groupBy(past.removals, idOf);
   // of the views from before its history began, the member remembers only the removals
-  const earlier = [...removals].filter(([id]) => !times.has(id)).map(([, all]) => ({ ...all[0], view: true, parts: outcomesOf(all) }));
-  const changes = past.changes.map(change => ({ ...change, parts: change.view && partsOf(change, removals.get(change.t) ?? []) }));
+  const earlier = [...removals].filter(([id]) => !views.has(id)).map(([, all]) => ({ ...all[0], view: true, parts: outcomesOf(all) }));
+  const changes = past.changes.map(change => ({ ...change, parts: change.view && partsOf(change, removals.get(idOf(change)) ?? []) }));
   const news = changes.filter(change => change.t > (newest ?? Infinity) && !isRoutine(change));
   if (news.length) put("news", news.slice(-3).map(sentence).join(" "));
   if (verdict) newest = changes.at(-1)?.t ?? 0;
@@ -27,21 +30,34 @@ function drawHistory() {
 }
 
 const isRoutine = change => change.view && change.skipped === undefined && !change.parts.length;
-const outcomesOf = removals => [...Map.groupBy(removals, one => OUTCOMES[one.outcome])].map(([word, all]) => [word, all.map(one => one.endpoint)]);
+// This member knows its own fate: it misses its removal only when it is evicted, and it has not restarted.
+const OWN_OUTCOMES = { ...OUTCOMES, missed: REJOINED, replaced: OUTCOMES.moved };
+const outcomeOf = ({ outcome, endpoint }) => (endpoint === view.endpoint ? OWN_OUTCOMES : OUTCOMES)[outcome];
+const outcomesOf = removals => [...Map.groupBy(removals, outcomeOf)].map(([word, all]) => [word, all.map(one => one.endpoint)]);
 
 // Return each word that applies to members in a view, with their addresses
-function partsOf({ version, size, joined, removed, updated, offered = [] }, removals) {
-  const moved = new Set(removals.filter(one => ["moved", "replaced"].includes(one.outcome)).map(one => one.endpoint));
+function partsOf(change, removals) {
+  const { version, size, joined, removed, updated } = change;
+  const isBack = removal => ["moved", "replaced"].includes(removal.outcome) || outcomeOf(removal) === REJOINED;
+  const back = new Set(removals.filter(isBack).map(removal => removal.endpoint));
   // the first change lists all members as joined, however long they have been there
   const isOpening = version > 1 && joined.length === size && !removed.length;
+  const kinds = Object.keys(UPDATES).map(kind => [UPDATES[kind], new Set(change[kind])]);
   return [
-    [isOpening ? "present" : "joined", joined.filter(endpoint => !moved.has(endpoint))], ...outcomesOf(removals),
-    ["updated", updated.filter(endpoint => !offered.includes(endpoint))], ["changed contexts", offered],
+    [isOpening ? "present" : "joined", joined.filter(endpoint => !back.has(endpoint))], ...outcomesOf(removals),
+    ...Map.groupBy(updated, endpoint => kinds.find(([, endpoints]) => endpoints.has(endpoint))?.[0] ?? "updated"),
   ].filter(([, endpoints]) => endpoints.length);
 }
 
+// Return the title and the details of one of the member's own events
+function describeEvent({ event, reason, cluster_id, size, endpoint, merging, voters }) {
+  if (event === "voters dropped") return ["Voters dropped", `: the cluster continues without ${listItems(voters, voters.length, NAMED)}`];
+  if (event !== "other cluster") return [capital(event), reason ? `: ${reason}` : ""];
+  return [merging ? "Moving to another cluster" : "Found another cluster", `: ${cluster_id.slice(0, 8)} with ${plural(size, "member")}, at ${endpoint}`];
+}
+
 function sentence(change) {
-  if (!change.view) return `${capital(change.event)}.`;
+  if (!change.view) return `${describeEvent(change).join("")}.`;
   const words = change.parts.map(([word, endpoints]) => `${endpoints.length > 3 ? plural(endpoints.length, "member") : endpoints.join(", ")} ${word}`);
   return `View ${change.version}: ${words.join("; ")}.`;
 }
@@ -49,7 +65,10 @@ function sentence(change) {
 function historyItem(run) {
   const change = run.at(-1), time = element("time", "", clock(change.t));
   time.dateTime = new Date(change.t * 1000).toISOString();
-  if (!change.view) return element("li", "warning", time, element("strong", "", capital(change.event)), change.reason ? `: ${change.reason}` : "");
+  if (!change.view) {
+    const [title, details] = describeEvent(change);
+    return element("li", "warning", time, element("strong", "", title), details);
+  }
   const classOf = word => ["joined", "failed", "left", "updated"].includes(word) ? word : "other";
   const lines = change.parts.map(([word, endpoints]) =>
     element("li", classOf(word), element("b", "", `${word} `), element("span", "", ...named(endpoints, `${change.t} ${word}`))));

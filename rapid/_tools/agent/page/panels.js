@@ -12,38 +12,55 @@ function drawAlerts() {
     item.dataset.subject = report.subject;
     return item;
   });
-  fill(byId("alerts"), items.length ? items : [element("li", "quiet", "None: no observer reports a member.")]);
+  fill(byId("alerts"), items.length ? items : [element("li", "quiet", hearsAll() ? "None: no observer reports a member." : "None has reached this member.")]);
 }
 
 function drawWork() {
-  const statuses = Object.entries(work.work).flatMap(([endpoint, blocks]) => (blocks ?? []).map(block => ({ ...block, endpoint })));
-  const blocks = Map.groupBy(statuses, ({ kind, name }) => `${kind} ${name}`);
-  const items = [...[...blocks.keys()].sort().map(id => workItem(blocks.get(id))), ...(work.without_worker ?? []).map(abandonedItem)];
-  const silent = Object.values(work.work).filter(one => one === null).length;
-  if (silent) items.push(element("li", "problem", `No answer from ${plural(silent, "member")}`));
-  if (work.problem) items.push(element("li", "problem", `Unknown: ${work.problem}`));
+  const items = listWork().map(({ name, where, problems, note }) => element("li", "", element("b", "", name), " ",
+    element("span", "", ...where), " ", element("span", "problem", problems.map(({ text }) => text).join(", ")), " ", element("span", "quiet", ...note)));
+  const silent = Object.values(work.work).filter(blocks => blocks === null).length;
+  if (silent) items.push(element("li", "quiet", `No answer from ${plural(silent, "member")}`));
+  if (work.problem) items.push(element("li", "quiet", `Unknown: ${work.problem}`));
   byId("work").hidden = !items.length;
   fill(byId("blocks"), items);
 }
 
-function workItem(statuses) {
-  const sum = field => statuses.reduce((total, status) => total + status[field], 0);
-  const most = field => Math.max(...statuses.map(status => status[field]));
-  const owners = statuses.filter(status => status.running).map(status => status.endpoint);
-  const some = endpoints => endpoints.slice(0, 5).flatMap((endpoint, at) => [at ? " " : " on ", link(endpoint)]);
-  const where = statuses[0].kind === "singleton" ? (owners.length ? ["runs on ", ...owners.map(link)] : ["does not run"])
-    : statuses[0].kind === "locks" ? [`${sum("running")} held`, ...some(owners), `, ${sum("owned") - sum("running")} waiting`,
-      ...some(statuses.filter(status => status.owned > status.running).map(status => status.endpoint))]
-    : [`${sum("running")} of ${plural(most("items"), "shard")} run on ${plural(owners.length, "member")}`];
-  const problems = [most("unassigned") && `${most("unassigned")} without a worker`, sum("failing") && `${sum("failing")} failing`,
-    sum("hung") && `hung on ${plural(sum("hung"), "member")}`].filter(Boolean);
-  return element("li", "", element("b", "", titleOf(statuses[0])), " ", element("span", "", ...where), " ",
-    element("span", "problem", problems.join(", ")));
+// Return the name of each context, where it runs, its problems with their titles for the header, and a note
+function listWork() {
+  const statuses = Object.entries(work.work).flatMap(([endpoint, blocks]) => (blocks ?? []).map(block => ({ ...block, endpoint })));
+  const blocks = Map.groupBy(statuses, ({ kind, name }) => `${kind} ${name}`);
+  return [...[...blocks.keys()].sort().map(id => describeWork(blocks.get(id))), ...(work.without_worker ?? []).map(describeAbandoned)];
 }
 
-function abandonedItem(block) {
-  return element("li", "", element("b", "", titleOf(block)), " ", element("span", "problem", "without a worker"), " ",
-    element("span", "quiet", `since ${clock(block.t)}; the last one was `, link(block.endpoint)));
+function describeWork(statuses) {
+  const sum = (field, among = statuses) => among.reduce((total, status) => total + status[field], 0);
+  const most = field => Math.max(...statuses.map(status => status[field]));
+  const on = among => among.slice(0, 5).flatMap((status, at) => [at ? " " : " on ", link(status.endpoint)]);
+  const { kind } = statuses[0];
+  // a lock stays held while its event loop hangs, but other work stands still
+  const owners = statuses.filter(status => status.running && (kind === "locks" || !status.hung));
+  const hung = statuses.filter(status => status.hung && status.owned), standbys = statuses.filter(status => status.hung && !status.owned);
+  const where = kind === "singleton" ? (owners.length ? ["runs", ...on(owners)] : ["does not run"])
+    : kind === "locks" ? [`${sum("running")} held`, ...on(owners), `, ${sum("owned") - sum("running")} waiting`,
+      ...on(statuses.filter(status => status.owned > status.running))]
+    : [`${sum("running", owners)} of ${plural(most("items"), "shard")} run on ${plural(owners.length, "member")}`];
+  const hosts = listItems(hung.map(status => status.endpoint), hung.length, NAMED);
+  const problems = [
+    hung.length && { title: "Work hangs", text: `${kind === "shards" ? `${sum("owned", hung)} ` : ""}hung on ${hosts}` },
+    most("unassigned") && { title: "Work without a worker", text: `${most("unassigned")} without a worker` },
+    sum("failing") && { title: "Work fails", text: `${sum("failing")} failing` },
+  ].filter(Boolean);
+  return { name: titleOf(statuses[0]), where, problems, note: standbys.length ? ["a standby hangs", ...on(standbys)] : [] };
+}
+
+// A context is missed for as long as a failure is, and only if its last member has gone: one that stays has ended it.
+function describeAbandoned(block) {
+  const isMissed = block.age < RECENT && position(block.endpoint) < 0;
+  return {
+    name: titleOf(block), where: isMissed ? [] : ["ended"],
+    problems: isMissed ? [{ title: "Work without a worker", text: "without a worker" }] : [],
+    note: [`${isMissed ? "since" : "at"} ${clock(block.t)}; its last member was `, link(block.endpoint)],
+  };
 }
 
 function drawPlacement() {

@@ -5,18 +5,34 @@ const SHOWN = 8;  // items that a tile names before "and N more"
 const titleOf = block => isolated(block.name || block.kind);
 const contains = (text, part) => text.toLowerCase().includes(part.toLowerCase());
 // A status names only some items, so the members search for the others.
-const blocksOf = endpoint => (found.text === search() ? found : work).work[endpoint] ?? [];
+const survey = () => found.text === search() ? found : work;
+const isSilent = endpoint => survey().work[endpoint] === null;
+const blocksOf = (endpoint, source = survey()) => source.work[endpoint] ?? source.last[endpoint] ?? [];
 const itemsOf = endpoint => [...placedOn(endpoint), ...blocksOf(endpoint).flatMap(block => block.kind === "singleton" ? [] : block.sample)];
 
-// Return the tests for the members and the items that the search leaves. The name of an item leaves only its owners.
-function matcher() {
+// Return a test for texts that contain this one, though not as a part of a longer number
+function containing(part) {
+  const escaped = part.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
+  const pattern = new RegExp(`${/^\d/.test(part) ? "(?<!\\d)" : ""}${escaped}${/\d$/.test(part) ? "(?!\\d)" : ""}`, "i");
+  return text => pattern.test(text);
+}
+
+// Return the tests for the members and the items that the search leaves: the strictest ones that leave a member
+function matcher(members) {
   const text = search();
   if (!text) return { member: () => true, item: () => false };
-  const owns = member => itemsOf(member.endpoint).includes(text);
-  if (view.members.some(owns)) return { member: owns, item: item => item === text };
-  const words = member => [member.endpoint, ...rolesOf(member), condition(member)[1], aboutMember(member), ...itemsOf(member.endpoint),
-    ...blocksOf(member.endpoint).filter(isActive).map(titleOf)];
-  return { member: member => words(member).some(word => contains(word.replace(/[\u2068\u2069]/g, ""), text)), item: item => contains(item, text) };
+  const words = member => [...rolesOf(member), condition(member)[1], aboutMember(member), ...itemsOf(member.endpoint),
+    ...blocksOf(member.endpoint).filter(isActive).map(titleOf)].map(word => word.replace(/[\u2068\u2069]/g, ""));
+  const owning = item => ({ item, member: member => itemsOf(member.endpoint).some(item) });
+  const mentioning = (item, address) => ({ item, member: member => [address(member.endpoint), ...words(member)].some(item) });
+  const matchers = [
+    owning(item => item === text), owning(item => item.toLowerCase() === text.toLowerCase()),
+    // a bare number is a port, not a part of every IP address
+    mentioning(containing(text), endpoint => /^\d+$/.test(text) ? endpoint.split(":").at(-1) : endpoint),
+    { item: () => false, member: member => isSilent(member.endpoint) },  // it may own an item of that name
+    mentioning(word => contains(word, text), endpoint => endpoint),
+  ];
+  return matchers.find(({ member }) => members.some(member)) ?? matchers[0];
 }
 
 // Say why the search may have missed an owner
@@ -26,7 +42,7 @@ function searchGap() {
   return found.problem ? `, shards not searched: ${found.problem}` : silent ? `, no answer from ${silent}` : "";
 }
 
-const isActive = block => block.owned || block.running || block.hung;
+const isActive = block => block.owned || block.running;
 
 function listItems(items, total, most) {
   const names = items.toSorted(order.compare).slice(0, most).map(isolated);
@@ -41,13 +57,14 @@ function holds(endpoint, most, isWanted = () => false) {
 
 // Return a line for each context that has items on a member
 function workOf(endpoint, most, isWanted = () => false) {
-  if (work.work[endpoint] === null) return ["work: no answer"];
   const wanted = blocksOf(endpoint).map(block => ({ ...block, sample: block.sample.filter(isWanted) }));
-  const blocks = wanted.some(block => block.sample.length) ? wanted.filter(block => block.sample.length) : work.work[endpoint] ?? [];
-  return blocks.filter(isActive).map(block => {
+  const blocks = wanted.some(block => block.sample.length) ? wanted.filter(block => block.sample.length) : blocksOf(endpoint, work);
+  const lines = blocks.filter(block => isActive(block) || block.hung).map(block => {
     const items = block.kind === "singleton" || !block.sample.length ? "" : `: ${listItems(block.sample, block.running, most)}`;
     const waiting = block.owned - block.running - block.failing;
-    return [titleOf(block) + items, waiting > 0 && `${waiting} waiting`, block.failing && `${block.failing} failing`,
-      block.hung && "hung"].filter(Boolean).join(", ");
+    return [titleOf(block) + items, !isActive(block) && "standby", waiting > 0 && `${waiting} waiting`,
+      block.failing && `${block.failing} failing`, block.hung && "hung"].filter(Boolean).join(", ");
   });
+  if (!isSilent(endpoint)) return lines;
+  return lines.length ? ["no answer; last known work:", ...lines] : ["work: no answer"];
 }

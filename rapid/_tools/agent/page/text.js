@@ -17,6 +17,12 @@ function isolated(name) {
   return `\u2068${name.replace(/[\n\r\x1c-\x1e\x85\u2029\u2066-\u2069]/g, escape)}\u2069`;
 }
 
+const REASONS = {
+  silent: "it did not answer probes", refused: "its host refused connections", unhealthy: "it failed the health check",
+  starved: "it got no lease while other members did", replaced: "another process answered at its address",
+  reinforced: "other observers reported it", exhausted: "the observer could not open a connection",
+};
+
 function clock(t) {
   const when = new Date(t * 1000);
   const time = when.toLocaleTimeString("en-GB");

@@ -3,7 +3,7 @@
 const COLOURS = 8;  // the last one stands for all values beyond the most common
 const GAP = 4;      // pixels between the squares
 const WIDEST = 30;  // characters of an address that widen a tile; longer addresses wrap
-const MARKS = { failed: "✕", reported: "!", sick: "✚", leader: "★", "this member": "●", observer: "O", subject: "S" };
+const MARKS = { failed: "✕", unreachable: "?", reported: "!", sick: "✚", leader: "★", "this member": "●", observer: "O", subject: "S" };
 
 const tiles = new Map();    // node id -> the element of a member
 const colours = new Map();  // key and value -> number of its colour
@@ -12,13 +12,13 @@ let key = "";               // the metadata key that gives the groups
 let arranged = "";          // identifies the groups that are shown
 
 function drawKeys() {
-  const entries = Map.groupBy(view.members.flatMap(metadataOf), ([name]) => name);
+  const entries = Map.groupBy([...view.members, ...recentlyFailed()].flatMap(metadataOf), ([name]) => name);
   const names = [...entries.keys()].sort();
-  // a key such as "url" has another value on each member, and groups nothing
-  key = chosenKey ?? names.find(name => {
+  // the groups stay while members come and go; a key such as "url" has another value on each member, and groups nothing
+  key = chosenKey ?? (entries.has(key) ? key : names.find(name => {
     const values = unique(entries.get(name).map(([, value]) => value)).length;
     return values > 1 && values <= COLOURS && values < entries.get(name).length;
-  }) ?? "";
+  })) ?? "";
   fill(byId("key"), unique(["", ...names, key]).map(name => new Option(name || "nothing", name)));
   if (byId("key").value !== key) byId("key").value = key;
 }
@@ -34,7 +34,8 @@ function groups() {
 }
 
 function drawMembers() {
-  const all = [["Failed and removed in the last 10 minutes", recentlyFailed()], ...groups()], matches = matcher();
+  const all = [["Failed and removed in the last 10 minutes", recentlyFailed()], ...groups()];
+  const matches = matcher(all.flatMap(([, members]) => members));
   const shown = all.map(([value, members]) => ({ value, members: members.filter(matches.member).sort(byEndpoint) }))
     .filter(group => group.members.length);
   const members = shown.flatMap(group => group.members), related = relatives(), grid = byId("grid");
@@ -96,7 +97,7 @@ function drawTile(tile, member, related, isWanted) {
   tile.ariaSelected = String(member.endpoint === selected);
   tile.tip = [member.endpoint, [...roles, word + details].join(", "), aboutMember(member), held, ...runs];
   const status = kind === "sick" && density === "large" ? word + details : kind && word;
-  const more = [...roles, status, aboutMember(member, density === "medium" && key)].filter(Boolean).join(", ");
+  const more = [...roles, status, aboutMember(member, density === "medium" && !member.removed && key)].filter(Boolean).join(", ");
   const lines = [element("span", "name", member.endpoint), element("span", "more", more),
     ...(held ? [element("span", "more held", held)] : []), ...runs.map(line => element("span", "more runs", line))];
   fill(tile, [...(density === "small" ? [element("span", "unseen", member.endpoint)] : lines), element("span", "mark", marks)]);

@@ -1,0 +1,148 @@
+"""The pages of real processes in Chromium, through a lost quorum and back."""
+
+import asyncio
+import re
+import time
+from contextlib import AsyncExitStack
+from datetime import datetime
+
+import pytest
+
+import rapid
+from rapid.admin import Admin
+from rapid.integrations.fastapi import lifespan
+from tests.support import waiting
+from tests.support.ports import free_endpoints
+from tests.tools.agent.browser import contains, count, expect, header, needs_browser, opened, photograph, tile
+from tests.tools.agent.test_embedded import mounted
+
+from .test_page import idle, join, log_in, serve, start, start_seeds
+from .waiting import LAN, through, until_all_see
+
+pytestmark = [needs_browser, pytest.mark.slow]
+QUICK = ("--set", "quorum_timeout=3")
+RECORD = """() => {
+    window.accused = new Set();
+    const failed = () => document.querySelectorAll(".tile.failed");
+    const note = () => failed().forEach(tile => accused.add(tile.dataset.endpoint));
+    new MutationObserver(note).observe(byId("grid"), { subtree: true, childList: true, attributes: true });
+}"""
+
+
+async def expect_failed(page, dead):
+    await expect(page.locator(".tile.failed .name")).to_have_text(sorted(dead))
+
+
+@pytest.mark.parametrize("role", ["non-voter", "client"])
+async def test_a_process_without_a_vote_names_the_dead_voters_and_no_other(fleet, role):
+    seeds = free_endpoints(5)
+    voters = [agent for agent, _ in await start_seeds(fleet, seeds, seeds, "--set", "quorum_timeout=8")]
+    worker, url = await start(fleet, *LAN, *through(seeds), "--no-vote", *QUICK)
+    await until_all_see(fleet, 6, [*voters, worker])
+    if role == "client":
+        _, url = await start(fleet, "--client", "--seed", str(worker))
+    async with opened(url) as page:
+        await header(page, "Healthy", "6 members")
+        await page.evaluate(RECORD)
+        for agent in voters[1:4]:
+            agent.kill()
+        await expect_failed(page, seeds[1:4])
+        await header(page, "Quorum lost" if role == "non-voter" else "No current view", "3 of 5 voters")
+        await contains(page, "#brief", ", ".join(sorted(seeds[1:4])))
+        await photograph(page, f"{role} without a quorum")
+        await start_seeds(fleet, seeds[1:4], seeds)
+        await header(page, "Healthy", "6 members")
+        await expect(page.locator("#changes ul .failed button")).to_have_text(sorted(seeds[1:4]))
+        await photograph(page, f"{role} afterwards")
+        assert sorted(await page.evaluate("[...accused]")) == sorted(seeds[1:4])
+
+
+@pytest.mark.parametrize("mounts", ["before the start", "after the start"])
+async def test_a_mounted_page_remembers_an_outage_that_nobody_has_watched(fleet, monkeypatch, mounts):
+    monkeypatch.setattr("rapid.integrations.lifespan_members._followers", set())
+    seeds = free_endpoints(5)
+    member = rapid.Cluster(seeds[0], seeds=seeds, settings=rapid.Settings(quorum_timeout=3))
+    admins = [Admin(token="key")] if mounts == "before the start" else []
+
+    async def application(scope, receive, send):
+        await admins[0](scope, receive, send)
+
+    agents = [agent for agent, _ in await start_seeds(fleet, seeds[1:], seeds, *QUICK)]
+    async with mounted(application, lifespan=lifespan(lambda: member)) as url:
+        admins.append(Admin(token="key"))
+        await until_all_see(fleet, 5, agents)
+        await waiting.until(lambda: member.view.size == 5)
+        for agent in agents[1:]:
+            agent.kill()
+        await waiting.until(lambda: member.status.state is rapid.MemberState.QUORUM_LOST)
+        await start_seeds(fleet, seeds[2:], seeds, *QUICK)
+        await waiting.until(lambda: member.status.is_ready and member.view.size == 5)
+        async with opened(url) as page:
+            await log_in(page, "key")
+            await header(page, "Healthy", "5 members")
+            await expect(page.locator("#changes ul .failed button")).to_have_text(sorted(seeds[2:]))
+            await contains(page, "#changes", "Quorum lost")
+            await photograph(page, "never visited")
+
+
+async def test_a_late_history_has_each_event_once_and_at_its_own_time():
+    async with AsyncExitStack() as stack:
+        first = await join(stack, settings=rapid.Settings(quorum_timeout=1))
+        second, third = await join(stack, first), await join(stack, first)
+        await third.close()
+        await waiting.until(lambda: first.view.size == 2)
+        await second.close()
+        await waiting.until(lambda: not first.status.is_ready)
+        created = time.time()
+        page = await stack.enter_async_context(opened(await serve(stack, first)))
+        await expect(page.locator("#changes > li > strong")).to_have_text(["Quorum lost", re.compile("View")])
+        await contains(page, "#changes", f"failed {third.endpoint}")
+        times = await page.locator("#changes time").evaluate_all("all => all.map(time => time.dateTime)")
+        lost, removed = (datetime.fromisoformat(text).timestamp() for text in times)
+        assert removed + 0.5 < lost < created
+
+
+async def test_twenty_members_lose_a_zone_and_then_their_quorum(fleet):
+    seed, _ = await start(fleet, *LAN, *QUICK, "--metadata", "zone=a")
+    options = (*LAN, *QUICK, "--seed", str(seed))
+    others = [await fleet.start(*options, "--metadata", f"zone={'abbc'[n % 4]}") for n in range(18)]
+    worker, url = await start(fleet, *options, "--no-vote", "--metadata", "zone=a")
+    await until_all_see(fleet, 20, [seed, *others, worker])
+    async with opened(url) as page:
+        await header(page, "Healthy", "20 members")
+        await page.evaluate(RECORD)
+        zone = others[3::4]
+        for agent in zone:
+            agent.kill()
+        await header(page, "Healthy", "4 failed and removed")
+        await page.fill("#filter", "zone=c")
+        await count(page, ".tile", 4)
+        await page.fill("#filter", "")
+        dead = [*zone, *others[1::4], *others[2::4]]
+        for agent in dead[4:]:
+            agent.kill()
+        await header(page, "Quorum lost", "9 of 15 voters")
+        await count(page, ".tile:is(.failed, .unreachable)", len(dead))
+        await photograph(page, "twenty")
+        assert set(await page.evaluate("[...accused]")) <= set(map(str, dead))
+
+
+async def test_the_work_panel_shows_real_locks_and_schedules_until_their_member_has_left():
+    async with AsyncExitStack() as stack:
+        first = await join(stack)
+        worker = await join(stack, first)
+        page = await stack.enter_async_context(opened(await serve(stack, first)))
+        async with (
+            rapid.schedule(worker, idle, every=1, name="report"),
+            rapid.locks(worker) as locks,
+            locks.hold("invoice"),
+        ):
+            await contains(page, "#blocks", f"1 held on {worker.endpoint}")
+            await contains(page, "#blocks", re.compile(f"report runs on {worker.endpoint}"))
+            await expect(tile(page, worker.endpoint)).to_contain_text("invoice")
+            await header(page, "Healthy")
+            await photograph(page, "locks")
+            await asyncio.wait_for(worker.leave(), 60)
+        await header(page, "Work without a worker", "report")
+        await count(page, "#blocks li", 1)
+        await contains(page, "#changes", f"began to hand off {worker.endpoint}")
