@@ -244,7 +244,7 @@ class JoinPacing:
         return max(wait, float(not asking.round)) * self._timeout
 
     def wait_after_answer(self, asking: Asking, reply: JoinReply, asked: Asked | None, now: float) -> float:
-        """Return the time to stay with a seed that is in no cluster. It tells a crowd when that changes."""
+        """Return the time to stay with a seed that is in no cluster. It says when that changes."""
         seed, wait = reply.sender, wait_in_crowd(self._context.settings, 0.0, reply.crowd)
         if self.is_waiting(now):  # the next seed must hear from this process before its turn
             if asked is not None:
@@ -255,8 +255,9 @@ class JoinPacing:
         if asked is not None:
             self.extend_wait(asking, now)  # a seed that is in a cluster is the busiest
         if self._needs_non_seeds and seed != min(self._contacts.next_seeds, default=seed):
-            wait = 0.0  # the crowd gathers at the likely founder, or it would enter in several views
-        return max(wait, (asked is None) * self._timeout) if self.is_non_seed and not self.is_long else 0.0
+            return 0.0  # the crowd gathers at the likely founder, or it would enter in several views
+        is_starting = reply.cluster_id is None and not reply.observers  # a former member sends no news
+        return max(wait, self._timeout) if is_starting and self.is_non_seed and not self.is_long else 0.0
 
     def wait_under_load(self, asking: Asking, now: float) -> float:
         """Return for how much longer to ask nobody else. A seed may share this process's overloaded cores."""

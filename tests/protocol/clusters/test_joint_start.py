@@ -80,6 +80,19 @@ def test_listed_members_ask_only_the_first_seed(size):
     assert max(asked.count(sender) for sender in asked if sender != first) <= 2
 
 
+def test_a_non_seed_asks_one_starting_seed_once_and_is_told_of_the_cluster():
+    world, asked = World(1, trace_limit=0), []
+    first, second, _, joiner = add(world, 4, 3, 2)
+    world.start(first)
+    world.watch(lambda sender, sent: isinstance(sent, JoinRequest) and asked.append(sender))
+    world.set_seeds(joiner, [first])
+    world.start(joiner)
+    world.run(0.4)
+    assert asked.count(joiner) == 1
+    world.start(second)
+    assert world.expect_agreement(5.0) < 0.45
+
+
 def test_the_first_view_waits_for_a_non_seed_that_has_tried_before_any_seed_listened():
     for seed in range(10):
         world = World(seed, trace_limit=0)

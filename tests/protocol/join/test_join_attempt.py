@@ -59,7 +59,7 @@ def test_after_a_seed_that_refuses_connections_the_next_is_asked_at_once() -> No
 
 
 def test_the_pauses_between_join_attempts_grow_with_jitter() -> None:
-    joiner = JoinerHarness(at(1))
+    joiner = JoinerHarness(at(1), at(0))
     joiner.seeds[at(1)] = saying(JoinStatus.NOT_A_MEMBER, at(1))
     joiner.run(29.0)
     pauses = [later - earlier for (earlier, _), (later, _) in pairwise(joiner.asked)]

@@ -183,7 +183,7 @@ BEHIND_NINE, PATIENCE = (*LONG[:9], 1, *LONG[9:]), len(LONG) / 32 * WAIT
 @pytest.mark.parametrize(
     ("seeds", "expected", "sender", "crowd", "was_asked", "seconds"),
     [
-        ((2, 3), 1, 3, 0, True, 0),
+        ((2, 3), 1, 3, 0, True, WAIT),
         ((2, 3), 1, 3, 0, False, WAIT),
         ((2, 3), 1, 3, 32, True, 2 * WAIT),
         ((2, 3), 5, 2, 32, True, 2 * WAIT),
@@ -201,6 +201,14 @@ def test_a_joiner_stays_with_a_seed_that_gathers_a_crowd(seeds, expected, sender
         Asked(at(sender), 0) if was_asked else None,
     )
     assert pacing.wait_after_answer(asking, reply, asked, 0.0) == seconds
+
+
+@pytest.mark.parametrize(("ended", "members"), [(HERE, ()), (None, (at(9),))], ids=["survivor", "evicted"])
+def test_a_joiner_does_not_stay_with_a_former_member(ended, members):
+    pacing, asking = pacing_of(2, 3)
+    assert not pacing.wait_after_answer(
+        asking, JoinReply(at(2), OUTSIDE, ended, 0, members), Asked(at(2), 0), 0
+    )
 
 
 def test_no_wait_passes_the_turn_to_broadcast():
