@@ -14,7 +14,6 @@ class Cause(Enum):
     UNREACHED = auto()  # no member has connected to the joiner
     CROWD = auto()  # the joiner waits for its turn in a mass join
     NO_FOUNDER = auto()
-    HESITATION = auto()  # a seed founds no cluster, because it has recently heard of one
     UNANSWERED = auto()  # the joiner has not answered an observer's probes
     PROBE_REFUSED = auto()  # the host at the joiner's advertised address has refused an observer's connection
     UNHEALTHY = auto()  # the joiner fails an observer's health check

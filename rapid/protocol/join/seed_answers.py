@@ -4,10 +4,7 @@ from collections.abc import Iterable
 from enum import Enum, auto
 
 from rapid.overlay.member import Endpoint
-from rapid.protocol.frozen_texts import HESITATES as HESITATES
-from rapid.protocol.frozen_texts import decode
-from rapid.protocol.messages import JoinReply, JoinStatus
-from rapid.protocol.reasons import Cause
+from rapid.protocol.messages import JoinCause, JoinReply, JoinStatus
 
 
 class Answer(Enum):
@@ -31,7 +28,7 @@ class Answer(Enum):
     def of(cls, reply: JoinReply) -> Answer:
         if reply.status not in (JoinStatus.NOT_A_MEMBER, JoinStatus.GRANTED):
             return cls.MEMBER
-        return cls.HESITANT if Cause.HESITATION in decode(reply.detail).causes else cls.OUTSIDE
+        return cls.HESITANT if reply.cause is JoinCause.HESITATION else cls.OUTSIDE
 
 
 class SeedAnswers:

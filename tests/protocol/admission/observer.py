@@ -18,6 +18,7 @@ from rapid.protocol.admission.join_handler import JoinHandler
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
+    JoinCause,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -132,7 +133,8 @@ class Observer:
         )
 
     def refusal(self, status: JoinStatus, detail: str, **other: Any) -> JoinReply:
-        return replace(self.referral(), **{"status": status, "detail": detail, "observers": (), **other})
+        fields = {"status": status, "detail": detail, "observers": (), "cause": JoinCause.OTHER}
+        return replace(self.referral(), **fields | other)
 
     @property
     def snapshot(self) -> Snapshot:

@@ -12,6 +12,7 @@ from rapid.protocol.admission.cluster_name import answer
 from rapid.protocol.context import ANY_NODE
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
+    JoinCause,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -258,7 +259,7 @@ def test_a_process_of_another_name_learns_who_answers_and_nothing_of_the_cluster
     probe = Probe(at(1), mine, 4, None, 0, 0, cluster_name="bank")
     request = JoinRequest(at(1), theirs, 1, 10, 9, 3, attempt=5, cluster_name="bank")
     detail = "its cluster name is 'bank', this cluster's is 'shop'"
-    refusal = JoinReply(at(0), JoinStatus.INCOMPATIBLE, None, 0, (), detail, mine, 5)
+    refusal = JoinReply(at(0), JoinStatus.INCOMPATIBLE, None, 0, (), detail, mine, 5, cause=JoinCause.OTHER)
     assert answer(probe, at(0), mine, "shop") == ProbeAck(at(0), mine, 4, None, 0, 0)
     assert answer(request, at(0), mine, "shop") == refusal
     assert answer(refusal, at(0), mine, "shop") is None

@@ -20,6 +20,7 @@ from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     Decided,
     GossipBatch,
+    JoinCause,
     JoinerUnreachable,
     JoinReply,
     JoinRequest,
@@ -60,7 +61,9 @@ def test_a_seed_without_a_quorum_says_so() -> None:
     observer = Observer()
     observer.epoch.await_majority(observer.now)
     observer.ask()
-    assert observer.said() == [(TOKEN, observer.referral(attempt=7, detail="its quorum is lost"))]
+    assert observer.said() == [
+        (TOKEN, observer.referral(attempt=7, detail="its quorum is lost", cause=JoinCause.QUORUM_LOST))
+    ]
 
 
 @pytest.mark.parametrize(
@@ -79,7 +82,10 @@ def test_a_joiner_that_does_not_fit_is_refused_with_both_values(
     observer = Observer()
     observer.ask(**{field: theirs})
     detail = f"its {name} is {theirs}, this cluster's is {ours}"
-    assert observer.said() == [(TOKEN, observer.refusal(JoinStatus.INCOMPATIBLE, detail, attempt=7))]
+    cause = JoinCause[f"OTHER_{name.upper()}"] if name in ("k", "h", "l") else JoinCause.OTHER
+    refusal = observer.refusal(JoinStatus.INCOMPATIBLE, detail, attempt=7, cause=cause)
+    refusal.required = ours if isinstance(ours, int) else 0
+    assert observer.said() == [(TOKEN, refusal)]
     rejected = f"rejected:join_with_other_{name.replace(' ', '_')}"
     assert observer.counted(**{rejected: 1, "joins_rejected": 1})
 
@@ -260,7 +266,7 @@ def test_a_joiner_learns_why_its_observer_does_not_report_it(reason: AlertReason
         observer.handler.on_health_checked(JOINER.endpoint, JOINER.node_id, passed=False, now=observer.now)
     else:
         observer.silence()
-    refused = observer.refusal(JoinStatus.UNREACHABLE, detail, observers=(at(0),))
+    refused = observer.refusal(JoinStatus.UNREACHABLE, detail, observers=(at(0),), cause=JoinCause.of(reason))
     assert observer.said() == [(TOKEN, refused)]
     assert observer.reported() == []
     assert observer.counted(joiners_unreachable=1, joins_rejected=1)

@@ -8,7 +8,7 @@ import pytest
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.admission.cohort import FANOUT, SponsorTrees
 from rapid.protocol.admission.sponsor import Sponsor
-from rapid.protocol.messages import JOINERS_LIMIT, Joiners, JoinReply, JoinStatus, Probe
+from rapid.protocol.messages import JOINERS_LIMIT, JoinCause, Joiners, JoinReply, JoinStatus, Probe
 from rapid.protocol.outputs import HealthCheckRequest, Reply, Send
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
@@ -112,6 +112,7 @@ def test_unreachable_joiners_are_dropped_and_told_why_if_they_asked():
     seed.run()
     why = "its host refused the connection"
     reply = JoinReply(ME, JoinStatus.UNREACHABLE, CLUSTER, 7, (ME,), why, seed.context.node_id)
+    reply.cause = JoinCause.PROBE_REFUSED
     assert [one for one in seed.drain() if type(one.message) is not Probe] == [Reply("to 0", reply)]
     assert (list(seed.sponsor.cohort), seed.stats["joiners_unreachable"]) == ([], 2)
 

@@ -17,7 +17,7 @@ from rapid.protocol.join.contacts import (
 )
 from rapid.protocol.join.join_round import PEERS_LIMIT, JoinRound
 from rapid.protocol.join.join_timer import LONGEST, JoinTimer
-from rapid.protocol.messages import JoinReply, JoinStatus
+from rapid.protocol.messages import JoinCause, JoinReply, JoinStatus
 from rapid.settings import Settings
 from tests.protocol.harness import at
 from tests.support.node_ids import id_of
@@ -156,13 +156,18 @@ def test_only_a_process_that_was_a_member_distinguishes_clusters() -> None:
 # -- what it tells its user
 
 
+def refusal(observer: int, detail: str) -> JoinReply:
+    return JoinReply(at(1), JoinStatus.UNREACHABLE, HERE, 7, (at(observer),), detail)
+
+
 def test_the_problems_of_a_joiner_are_put_in_words() -> None:
     mine = contacts(0, 1)
     assert mine.problems(ME) == ""
     assert mine.problems(Member(at(0), ME.node_id, votes=False)) == (
         f"; {at(0)} is a seed, but founds no cluster since it does not vote"
     )
-    mine.refused_by.update({at(5): "no answer", at(6): "other name", at(7): "no answer"})
+    for number, detail in ((5, "no answer"), (6, "other name"), (7, "no answer")):
+        mine.on_refused(refusal(number, detail))
     assert mine.problems(ME) == (
         f": {at(0)} was refused by its observers {at(5)}, {at(7)} (no answer) and by {at(6)} (other name)"
     )
@@ -177,7 +182,7 @@ def test_the_problems_of_a_joiner_are_put_in_words() -> None:
 def test_a_joiner_says_why_its_cluster_did_not_admit_it() -> None:
     answer = reply(JoinStatus.SAFE_TO_JOIN, HERE)
     assert not_admitted(answer, at(0)) == f"cluster {HERE} has not admitted this process yet"
-    answer.old_observers, answer.detail = (at(3),), "its quorum is lost"
+    answer.old_observers, answer.detail, answer.cause = (at(3),), "its quorum is lost", JoinCause.QUORUM_LOST
     assert not_admitted(answer, at(0)) == (
         f"cluster {HERE} has not admitted this process yet: an earlier process at {at(0)} is still a "
         f"member ({at(1)}: its quorum is lost); start its missing voters, or force a new cluster if they are"
@@ -213,10 +218,10 @@ def test_peers_cannot_make_a_round_endless() -> None:
 def test_few_refusals_are_remembered() -> None:
     mine = contacts(1)
     for number in range(2 * NAMED_LIMIT):
-        mine.on_refused([at(number)], "no answer")
-    mine.on_refused([at(0)], "other name")
+        mine.on_refused(refusal(number, "no answer"))
+    mine.on_refused(refusal(0, "other name"))
     assert len(mine.refused_by) == NAMED_LIMIT
-    assert mine.refused_by[at(0)] == "other name"
+    assert mine.refused_by[at(0)].detail == "other name"
 
 
 def test_a_waiting_process_is_warned_ever_more_rarely() -> None:

@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 
 from rapid.detection.alert import AlertReason
-from rapid.protocol.frozen_texts import REASONS
 from rapid.protocol.join.join_attempt import BUSY_WAIT, OBSERVER_WAIT
 from rapid.protocol.join.outcome import GaveUp
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     ConfigurationRequest,
     EmbargoNotice,
+    JoinCause,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -91,7 +91,7 @@ def test_only_a_refusal_for_late_answers_lets_the_timeout_begin_anew(reason, is_
     joiner.is_referred(0.0, crowd=32)
     if is_reached:
         joiner.attempt.on_watched(Probe(at(2), joiner.attempt.member.node_id, 0, HERE, 7, 0, 5), 1.0)
-    refusal = JoinReply(at(2), JoinStatus.UNREACHABLE, HERE, 7, (at(2),), REASONS[reason])
+    refusal = JoinReply(at(2), JoinStatus.UNREACHABLE, HERE, 7, (at(2),), cause=JoinCause.of(reason))
     joiner.attempt.on_replied(refusal, 4.0)
     joiner.is_referred(10.0, crowd=64)
     assert joiner.context.stats["join_timeouts_extended"] == extended

@@ -9,8 +9,7 @@ from rapid.overlay.member import Member, NodeId
 from rapid.protocol.join.obstacles import explain_gathering
 from rapid.protocol.join.phases import ATTEMPT_LIMIT
 from rapid.protocol.join.replacement import Replacement
-from rapid.protocol.join.seed_answers import HESITATES
-from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus, ProbeAck
+from rapid.protocol.messages import PROTOCOL_VERSION, JoinCause, JoinReply, JoinRequest, JoinStatus, ProbeAck
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
@@ -117,7 +116,7 @@ def test_a_founder_waits_until_the_other_seeds_are_too_few_to_found(me, seeds, e
 
 @pytest.mark.parametrize(
     ("answer", "stands_in"),
-    [({}, True), ({"cluster_name": "other"}, True), ({"detail": HESITATES}, False), (None, False)],
+    [({}, True), ({"cluster_name": "other"}, True), ({"cause": JoinCause.HESITATION}, False), (None, False)],
 )
 def test_a_later_seed_stands_in_once_every_seed_has_ruled_out_a_cluster(answer, stands_in):
     me = Survivor(1, expected=1)

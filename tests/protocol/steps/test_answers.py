@@ -9,6 +9,7 @@ from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     ConfigurationRequest,
     GossipBatch,
+    JoinCause,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -64,6 +65,7 @@ def test_a_joiner_with_another_cluster_name_is_told_so(token: str | None) -> Non
     reply = JoinReply(
         at(0), JoinStatus.INCOMPATIBLE, None, 0, (), detail, process.node.node_id, 4, cluster_name="cache"
     )
+    reply.cause = JoinCause.OTHER
     for count in (1, 2):
         assert answers(process, REQUEST, token) == [reply]
         assert process.node.stats["joins_rejected"] == count
@@ -87,6 +89,7 @@ def test_a_member_of_an_ended_cluster_says_so_to_a_joiner(token: str | None) -> 
     run(process, 1.5, answered=True)
     detail = "most voters of its cluster have ended"
     reply = JoinReply(at(0), JoinStatus.NOT_A_MEMBER, HERE, 0, (), detail, process.node.node_id, 4)
+    reply.cause = JoinCause.OTHER
     assert answers(process, REQUEST, token, 1.5) == [reply]
     assert answers(process, replace(REQUEST, candidate=True), token, 1.5) == [
         replace(reply, status=JoinStatus.GRANTED)
