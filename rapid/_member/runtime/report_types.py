@@ -30,6 +30,7 @@ class RefusedJoiner(TypedDict):
     seconds: float
     times: int
     reason: str
+    cause: NotRequired[str]
     observer: str | None
     source: str | None
 
