@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.output import percentile
-from rapid._tools.bench.plots import create_figure, render_svg
+from rapid._tools.bench.drawing import create_figure, render_svg
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.applications.figures import Trace, save_figure
 from benchmarks.exclusive.intervals import Interval, idle, overlap
-from rapid._tools.bench.plots import create_figure
+from rapid._tools.bench.drawing import create_figure
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

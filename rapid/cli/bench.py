@@ -101,6 +101,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         help="where to write (default: %(default)s)",
     )
     report.add_argument("--compare-commits", action="store_true", help="show several commits in one figure")
+    report.add_argument("--pdf", action="store_true", help="write each figure as PDF too")
     report.set_defaults(action=_report)
     compare = commands.add_parser(
         "compare",
@@ -238,6 +239,6 @@ def _stored(db: Path) -> Store:
 
 def _report(args: argparse.Namespace) -> int:
     with _stored(args.db) as store:
-        for file in reports.write(store, args.out, compare_commits=args.compare_commits):
+        for file in reports.write(store, args.out, compare_commits=args.compare_commits, pdf=args.pdf):
             print(file)
     return 0

@@ -30,7 +30,7 @@ def main() -> None:
         for expected in ("<svg", "times as long", "kinship-raised", "needs a source checkout"):
             assert expected in page, f"the report lacks {expected!r}"
         compared = bench(directory, "compare bench.sqlite bench.sqlite").stdout
-        assert "seconds until all see all" in compared, compared
+        assert "seconds to form the cluster" in compared, compared
     print("rapid bench works from the installed package")
 
 

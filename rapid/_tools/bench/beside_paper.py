@@ -7,23 +7,20 @@ from functools import partial
 from statistics import median
 
 from rapid._tools.bench import published
+from rapid._tools.bench.drawing import Plot, create_figure, finish
 from rapid._tools.bench.experiments import COLD, count_victims
 from rapid._tools.bench.phases import split_sequences
 from rapid._tools.bench.plots import (
-    Plot,
-    add_legend,
-    add_title,
     choose_colour,
-    create_figure,
+    choose_sample,
+    list_used,
     mark_label,
     plot_view_sizes,
-    render_svg,
 )
 from rapid._tools.bench.results import BEGIN
 from rapid._tools.bench.runs import Run
 from rapid._tools.bench.sections import Cell, Section, sections
-from rapid._tools.bench.store import OK
-from rapid._tools.bench.tables import NOTHING, find_title, spread
+from rapid._tools.bench.tables import HEADINGS, NOTHING, find_title, spread
 from rapid._tools.bench.virtual import CAVEATS, MODELS, SIMULATED
 
 INTRODUCTION = (
@@ -33,8 +30,9 @@ INTRODUCTION = (
     " are real seconds. Slowed timers stretch waiting but not computing, so they cost gossip more time than"
     " Rapid, and a time divided by the factor is not that of an unslowed cluster."
 )
-_MIXED = "bootstrap, warm unless labelled"
-_SMALLEST = min(published.SIZES)
+_MIXED = "Forming a cluster, from running processes unless marked cold"
+_SMALLEST = min(published.SIZES) // 2
+"""Smaller clusters say nothing about the paper's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,18 +62,13 @@ def list_exhibits(runs: Iterable[Run]) -> Iterator[Exhibit]:
 
 
 def _select(runs: Iterable[Run]) -> Iterator[Run]:
-    """Yield the bootstrap and crash runs to compare with the Rapid paper: those of large clusters.
-
-    Smaller bootstraps count too, at sizes for which some run spread its joins over time.
-    """
-    runs = [run for run in split_sequences(runs) if run.counts and run.moments and run.system != SIMULATED]
-    spread = {run.nodes for run in runs if run.spread}
-    for run in runs:
-        is_large = run.nodes >= _SMALLEST or not run.layout.is_plain
-        if run.experiment in ("bootstrap", COLD) and (is_large or run.nodes in spread):
-            yield _as_series(run)
-        elif run.experiment == "crash" and is_large:
-            yield run
+    """Yield the bootstrap and crash runs whose sizes are near those of the Rapid paper."""
+    for run in split_sequences(runs):
+        if run.counts and run.moments and run.system != SIMULATED and run.nodes >= _SMALLEST:
+            if run.experiment in ("bootstrap", COLD):
+                yield _as_series(run)
+            elif run.experiment == "crash":
+                yield run
 
 
 def _as_series(run: Run) -> Run:
@@ -176,12 +169,12 @@ def _format_result(cell: Cell | None, name: str) -> str:
 
 
 def _list_traces(section: Section) -> Iterator[Callable[[], Plot]]:
-    """Yield functions that plot view sizes over time, for each large cluster size or else the largest."""
+    """Yield functions that plot view sizes over time, for each cluster size."""
     begin = BEGIN[section.conditions.experiment]
-    for nodes in [size for size in section.sizes() if size >= _SMALLEST] or section.sizes()[-1:]:
-        begun = ([run for run in cell.runs if run.at(begin)] for cell in section.cells if cell.nodes == nodes)
-        if shown := [min(runs, key=lambda run: run.outcome != OK) for runs in begun if runs]:
-            title = _MIXED if shown[0].experiment == "bootstrap" else shown[0].experiment
+    for nodes in section.sizes():
+        samples = (choose_sample(cell, begin) for cell in section.cells if cell.nodes == nodes)
+        if shown := [run for run in samples if run is not None]:
+            title = _MIXED if shown[0].experiment == "bootstrap" else HEADINGS[shown[0].experiment]
             yield partial(plot_view_sizes, shown, begin, section.qualify(shown[0].layout.annotate(title)))
 
 
@@ -212,20 +205,17 @@ def _plot_times(section: Section) -> Plot:
             published.BOOTSTRAP_SECONDS.get(cell.nodes),
         )
         if index is not None and row:
-            marks.setdefault(("paper: 200 cores, not slowed", "D"), []).append(
-                (place + width / 5, row[index])
-            )
+            marks.setdefault(("the paper, on 200 cores", "D"), []).append((place + width / 5, row[index]))
     for (label, marker), points in marks.items():
         face = "white" if marker == "o" else "black"
         (legend[label],) = panel.plot(*zip(*points, strict=True), marker, color="black", markerfacecolor=face)
-    panel.set_xticks(range(len(sizes)), [f"N = {size}" for size in sizes])
+    panel.set_xticks(range(len(sizes)), [f"{size:,} members" for size in sizes])
     panel.set(ylabel=find_title("bootstrap_seconds"), xlim=(-0.6, len(sizes) - 0.4))
-    add_title(figure, section.qualify(cells[0].runs[0].layout.annotate(_MIXED)))
-    add_legend(figure, legend)
+    finish(figure, section.qualify(cells[0].runs[0].layout.annotate(_MIXED)), legend, list_used(cells))
     caption = (
         "Bars are medians, with a line from minimum to maximum. A pale bar ends where its run was given up."
     )
-    return Plot(render_svg(figure), caption, "bootstrap")
+    return Plot(figure, caption, "bootstrap")
 
 
 def _measure_wait(run: Run) -> float:

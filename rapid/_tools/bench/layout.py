@@ -44,5 +44,6 @@ class Layout:
 
     @override
     def __str__(self) -> str:
-        pace = "not slowed" if self.slow == 1 else f"slowed {self.slow:g}x"
-        return f"{pace}, {self.members_per_process} per process"
+        count = self.members_per_process
+        sharing = "1 member per process" if count == 1 else f"{count} members per process"
+        return sharing if self.slow == 1 else f"{sharing}, timers slowed {self.slow:g} times"

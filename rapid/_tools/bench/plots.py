@@ -1,34 +1,25 @@
-"""The figures of a section, as SVG. matplotlib is imported only when one is made."""
+"""The detailed figures of a section, and the series that all figures share."""
 
-import io
 import statistics
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import cycle
+from math import inf
 from textwrap import fill
-from typing import Any, NamedTuple
+from typing import Any
 
-lazy from matplotlib import rc_context
 lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 
+from rapid._tools.bench.comparison import find_headline
+from rapid._tools.bench.drawing import FONT, WIDTH, Plot, create_figure, finish
 from rapid._tools.bench.experiments import COLD, NOISE, START
 from rapid._tools.bench.published import cite
-from rapid._tools.bench.results import BEGIN, FAULTS, is_disturbed
+from rapid._tools.bench.results import BEGIN, FAULTS
 from rapid._tools.bench.runs import Process, Run
 from rapid._tools.bench.sections import Cell, Section, count_runs, list_caveats
 from rapid._tools.bench.store import OK
-from rapid._tools.bench.tables import find_title
+from rapid._tools.bench.tables import HEADINGS, find_title
 from rapid._tools.bench.trial import FAULTY
-from rapid.errors import MissingExtraError
-
-
-class Plot(NamedTuple):
-    """A figure, its caption, and a name for its file."""
-
-    svg: str
-    caption: str
-    name: str
-
 
 TIMES_OF = {
     "bootstrap": "seconds from the release of all joiners to a process's first view of all",
@@ -70,8 +61,7 @@ _SPARE_COLOURS = ("navy", "gold", "dimgray", "magenta", "teal", "maroon", "lime"
 WIDE = 20
 """The ratio of the largest to the smallest time above which the axis is logarithmic."""
 MARKERS = "os^Dv"
-_LETTER = 0.075
-"""The inches of a letter in a legend."""
+_SET_UPS = {"kinship": "default connection limit", "kinship-raised": "raised connection limit"}
 
 
 def plots(section: Section) -> Iterator[Plot]:
@@ -84,7 +74,7 @@ def plots(section: Section) -> Iterator[Plot]:
     if any(cell.column(name) for cell in section.cells for name in OVER_SIZES.get(experiment, ())):
         yield _over_sizes(section, OVER_SIZES[experiment])
     is_answered = experiment in START or experiment in FAILURES
-    if experiment in BEGIN and not is_answered and (shown := list(_first_runs(section))):
+    if experiment in BEGIN and not is_answered and (shown := list(_list_samples(section))):
         yield plot_view_sizes(shown, BEGIN[experiment], section.qualify(name_case(shown[0])))
 
 
@@ -94,7 +84,7 @@ def _distributions(section: Section, what: str) -> Plot:
     # simulated sizes far beyond those of processes would need panels of their own
     real = sorted({cell.nodes for cell in cells if any(run.is_real for run in cell.counted)})
     real = real or sorted({cell.nodes for cell in cells})
-    figure, lines = create_figure(max(6.0, 3.2 * len(real)), 3.2), {}
+    figure, lines = create_figure(max(WIDTH, 3.2 * len(real)), 3.2), {}
     panels = figure.subplots(1, len(real), sharey=True, squeeze=False)[0]
     cells = [cell for cell in cells if cell.nodes in real]
     for panel, nodes in zip(panels, real, strict=True):
@@ -106,8 +96,8 @@ def _distributions(section: Section, what: str) -> Plot:
             style = choose_style(section, cell)
             (lines[cell.label],) = panel.step([0.0, *reached], [0.0, *shares], where="post", **style)
         _time_axis(panel, [time for cell in shown for time in cell.times if time is not None])
-        panel.set(title=f"N = {nodes}", xlabel="seconds", ylim=(0, 1.02))
-    panels[0].set_ylabel("share of the members")
+        panel.set(title=f"{nodes:,} members", xlabel="seconds", ylim=(0, 1.02))
+    panels[0].set_ylabel("share of members done")
     _finish(figure, section, cells, lines)
     sizes = ", ".join(map(str, real))
     runs = count_runs(cells, lambda cell: len(cell.used) + cell.failed)
@@ -115,7 +105,7 @@ def _distributions(section: Section, what: str) -> Plot:
     caption += cite(section.conditions.experiment, "distribution")
     if section.failed():
         caption += " Failed runs are among them: a process that never had that view keeps its curve below 1."
-    return Plot(render_svg(figure), " ".join([caption, *list_caveats(cells)]), "distribution")
+    return Plot(figure, " ".join([caption, *list_caveats(cells)]), "distribution")
 
 
 def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
@@ -123,7 +113,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
     shown = [name for name in names if any(cell.column(name) for cell in section.cells)]
     counted, sizes = [cell for cell in section.cells if cell.counted], section.sizes()
     labels = list(dict.fromkeys(cell.label for cell in counted))
-    figure, lines = create_figure(max(6.0, 3.6 * len(shown)), 3.4), {}
+    figure, lines = create_figure(max(WIDTH, 3.8 * len(shown)), 3.4), {}
     # the series stand side by side, so that equal values and their bars stay visible
     width = max(2.0, sizes[-1] / sizes[0])
     gap = width ** min(0.025, 0.15 / len(labels))
@@ -138,7 +128,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
             places = [cell.nodes * gap ** (number - (len(labels) - 1) / 2) for cell in cells]
             style = choose_style(section, series[0]) | {"marker": MARKERS[number % len(MARKERS)]}
             lines[label] = panel.errorbar(places, middle, [below, above], capsize=3, **style)[0]
-        panel.set_title(find_title(name), fontsize="medium")
+        panel.set_title(fill(find_title(name), 32))
         mark_sizes(panel, sizes)
         highest = max(value for cell in counted for value in cell.column(name))
         panel.set(xlabel="members", xlim=(sizes[0] / width**0.15, sizes[-1] * width**0.15))
@@ -150,7 +140,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
         "Medians over the successful runs, with bars from minimum to maximum;"
         f" N = {', '.join(map(str, sizes))}; {count_medians(counted)}."
     )
-    return Plot(render_svg(figure), " ".join([caption, *list_caveats(counted)]), "sizes")
+    return Plot(figure, " ".join([caption, *list_caveats(counted)]), "sizes")
 
 
 def count_medians(cells: Sequence[Cell]) -> str:
@@ -170,50 +160,53 @@ def mark_sizes(panel: Axes, sizes: Sequence[int]) -> None:
 
 
 def _finish(figure: Figure, section: Section, cells: Sequence[Cell], lines: Mapping[str, Any]) -> None:
-    """Add the title and the legend."""
-    add_title(figure, section.qualify(name_case(section.cells[0].runs[0])))
-    add_legend(figure, {mark_label(label, cells): line for label, line in lines.items()})
+    legend = {mark_label(label, cells): line for label, line in lines.items()}
+    finish(figure, section.qualify(name_case(section.cells[0].runs[0])), legend, list_used(cells))
 
 
-def add_title(figure: Figure, title: str) -> None:
-    """Put a title above the panels, on as many lines as it needs."""
-    width = int(figure.get_figwidth() / (1.2 * _LETTER))
-    figure.suptitle(fill(title, width), fontsize="medium", parse_math=False)
+def list_used(cells: Sequence[Cell]) -> list[tuple[str, Run]]:
+    """Return the runs behind the medians of these series, each with the name of its series."""
+    return [(cell.name, run) for cell in cells for run in cell.used]
+
+
+def choose_median(cell: Cell) -> Run:
+    """Return the series' run with the median of its experiment's main quantity; of two, the higher."""
+    name = find_headline(cell.runs[0].experiment)
+    ranked = sorted(zip(cell.used, cell.values, strict=True), key=lambda pair: pair[1].get(name, inf))
+    return ranked[len(ranked) // 2][0]
+
+
+def choose_sample(cell: Cell, begin: str) -> Run | None:
+    """Return the run that stands for a series: its median, or else the first that reached ``begin``."""
+    return choose_median(cell) if cell.used else next((run for run in cell.counted if run.at(begin)), None)
 
 
 def mark_label(label: str, cells: Sequence[Cell]) -> str:
-    """Return a series' legend label, with notes on virtual time and on failed or disturbed runs."""
+    """Return a series' legend label, with notes on its set-up and on the runs that it leaves out."""
     series = [cell for cell in cells if cell.label == label]
-    counts = {"failed": sum(c.failed for c in series), "disturbed": sum(c.disturbed for c in series)}
-    notes = ["virtual time"] * series[0].runs[0].is_simulated
+    counts = {
+        "failed": sum(cell.failed for cell in series),
+        "disturbed, left out": sum(len(cell.successful) - len(cell.used) for cell in series),
+    }
+    notes = ["virtual time"] if series[0].runs[0].is_simulated else []
+    notes += filter(None, [_SET_UPS.get(series[0].runs[0].system)])
     notes += [f"{count} {what}" for what, count in counts.items() if count]
-    return label + f" ({', '.join(notes)})" * bool(notes)
-
-
-def add_legend(figure: Figure, entries: Mapping[str, Any]) -> None:
-    """Put a legend below the panels, where it covers nothing, and make room for it."""
-    width, height = figure.get_size_inches()
-    widest = 0.7 + _LETTER * max(map(len, entries))
-    columns = max(1, min(len(entries), int(width / widest)))
-    figure.set_size_inches(max(width, widest), height + 0.2 * -(-len(entries) // columns))
-    figure.legend(
-        entries.values(), entries, loc="outside lower center", ncols=columns, fontsize="small", frameon=False
-    )
+    return f"{label} ({'; '.join(notes)})" if notes else label
 
 
 def name_case(run: Run) -> str:
-    """Return the experiment of a run for a title, with the way in which it started and its layout."""
-    if run.experiment not in START:
-        return run.layout.annotate(run.experiment)
-    spread = f", spread over {run.spread:g} s" * bool(run.spread)
-    return run.layout.annotate(f"{START[run.experiment]} bootstrap{spread}")
+    """Return the experiment of a run for a title, with its layout."""
+    title = HEADINGS.get(run.experiment, run.experiment)
+    if run.spread and run.experiment in START:
+        title += f", with joins spread over {run.spread:g} s"
+    return run.layout.annotate(title)
 
 
 def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
     """Plot the size of each process's view over time, with one panel per system on the same axes."""
     experiment, columns = shown[0].experiment, min(len(shown), 3)
     rows = -(-len(shown) // columns)
-    figure = create_figure(max(6.0, 3.8 * columns), 3.0 * rows)
+    figure = create_figure(max(WIDTH, 3.8 * columns), 3.0 * rows)
     panels = figure.subplots(rows, columns, sharex=True, sharey=True, squeeze=False).flatten()
     # the margins show the sizes before the event and after the last change
     length = max(measure_length(run, begin) for run in shown)
@@ -230,28 +223,24 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
             for moment in (moment for moment in run.moments if moment.name == name):
                 panel.axvline(moment.at - zero, color="0.4", linestyle=":", linewidth=1)
         notes = ", virtual time" * run.is_simulated + ", failed" * (run.outcome != OK)
-        panel.set_title(
-            fill(run.describe() + notes + ", disturbed" * is_disturbed(run), 36), fontsize="medium"
-        )
+        panel.set_title(fill(run.describe() + notes, 32))
         panel.tick_params(labelbottom=True)
-        panel.grid(axis="y", color="0.92")
     for panel in panels[len(shown) :]:
         panel.set_visible(False)
     low, high = panels[0].get_ylim()
     panels[0].set(xlim=(start, end), ylim=(low - 0.5, high + 0.5))
     panels[0].locator_params(axis="y", integer=True, min_n_ticks=1)
-    add_title(figure, f"{title}, N = {shown[0].nodes}")
-    figure.supylabel("members in the view", fontsize="medium")
-    figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
+    finish(figure, f"{title}; {shown[0].nodes:,} members", {}, [(run.describe(), run) for run in shown])
+    figure.supylabel("members in the view", fontsize=FONT)
+    figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize=FONT)
     notes = " A process without a view yet is at 0." * (experiment in START)
     notes += " A system with no success shows its first failed run." * any(run.outcome != OK for run in shown)
     notes += " Red: views of the faulty member." * (experiment in FAULTS)
     notes += " The second dotted line marks the repair." * (begin == "struck")
     return Plot(
-        render_svg(figure),
+        figure,
         f"The size of each process's view, with a dot for each new view, since the moment '{begin}';"
-        f" N = {shown[0].nodes}; one run of each series, the first successful one.{notes}"
-        + cite(experiment, "views"),
+        f" N = {shown[0].nodes}; the median run of each series.{notes}" + cite(experiment, "views"),
         "views",
     )
 
@@ -289,8 +278,8 @@ def find_time(run: Run, name: str) -> float:
     return moment.at
 
 
-def _first_runs(section: Section) -> Iterator[Run]:
-    """Yield a sample run of each series that is not simulated, at the cluster size that most have."""
+def _list_samples(section: Section) -> Iterator[Run]:
+    """Yield the median run of each series that is not simulated, at the cluster size that most have."""
     good: dict[int, list[Cell]] = {}
     for cell in section.cells:
         if any(run.outcome == OK and run.is_real for run in cell.runs):
@@ -298,7 +287,7 @@ def _first_runs(section: Section) -> Iterator[Run]:
     if good:
         nodes = max(good, key=lambda size: (len(good[size]), size))
         for cell in good[nodes]:
-            yield cell.used[0]
+            yield choose_median(cell)
 
 
 def choose_style(section: Section, cell: Cell) -> dict[str, Any]:
@@ -322,21 +311,3 @@ def _time_axis(panel: Axes, times: list[float]) -> None:
     if positive and max(positive) > WIDE * min(positive):
         panel.set_xscale("log")
         panel.xaxis.set_minor_formatter("")
-
-
-def create_figure(width: float, height: float) -> Figure:
-    """Return an empty figure of this size in inches."""
-    try:
-        return Figure(figsize=(width, height), layout="constrained")
-    except ImportError as absent:
-        raise MissingExtraError("a report", "bench", "matplotlib") from absent
-
-
-def render_svg(figure: Figure) -> str:
-    """Return the ``svg`` element of a figure."""
-    text = io.StringIO()
-    # reproducible output, with text kept as text
-    with rc_context({"svg.hashsalt": "rapid", "svg.fonttype": "none"}):
-        figure.savefig(text, format="svg", dpi=150, metadata={"Date": None})
-    found = text.getvalue()
-    return found[found.index("<svg") :]

@@ -12,8 +12,9 @@ from rapid._tools.bench.answer import list_sentences
 from rapid._tools.bench.answer_plots import plot_answer
 from rapid._tools.bench.beside_paper import INTRODUCTION, Exhibit, list_exhibits
 from rapid._tools.bench.comparison import RATIO_HEADERS, tabulate_ratios
-from rapid._tools.bench.experiments import COLD, NOISE, START
-from rapid._tools.bench.plots import Plot, plots
+from rapid._tools.bench.drawing import Plot, save_pdf
+from rapid._tools.bench.experiments import START
+from rapid._tools.bench.plots import plots
 from rapid._tools.bench.progress import followed
 from rapid._tools.bench.ratio import METHOD
 from rapid._tools.bench.results import BUSY
@@ -22,26 +23,11 @@ from rapid._tools.bench.sections import Section, count_runs, list_caveats, secti
 from rapid._tools.bench.store import Store
 from rapid._tools.bench.summary import INTRODUCTION as _SUMMARY
 from rapid._tools.bench.summary import summary
-from rapid._tools.bench.tables import find_title, format_markdown, spread
+from rapid._tools.bench.tables import HEADINGS, find_title, format_markdown, spread
 from rapid._tools.bench.terms import list_terms
 from rapid.errors import MissingExtraError, RapidError
 
 type Row = Sequence[str]
-
-HEADINGS = {
-    "bootstrap": "Forming a cluster from running processes",
-    COLD: "Starting processes and forming a cluster",
-    "crash": "Removing killed members",
-    "freeze": "Removing frozen members",
-    "idle": "The cost of an idle cluster",
-    "churn": "Restarting one member after another",
-    "loss-in": "One member loses 80 % of its inbound packets",
-    "loss-out": "One member loses 80 % of its outbound packets",
-    "flipflop-in": "One member's inbound link fails and recovers repeatedly",
-    "flipflop-out": "One member's outbound link fails and recovers repeatedly",
-    **{name: f"Every link loses {percent} % of its packets" for name, percent in NOISE.items()},
-}
-"""The heading of each experiment. The experiment of a script has only its name."""
 
 _MARKUP = re.compile(r"[\\`*$]|^#|(?<![^\W_])_|_(?![^\W_])|\](?=[(:])|~(?=.*~)")
 """The characters that Markdown would interpret. Others, such as the underscore of a setting, stay legible."""
@@ -68,10 +54,10 @@ figcaption, details { color: #555; font-size: 14px; }
 """
 
 
-def write(store: Store, out: Path, *, compare_commits: bool) -> list[Path]:
+def write(store: Store, out: Path, *, compare_commits: bool, pdf: bool = False) -> list[Path]:
     """Write the benchmark report as ``index.html`` and ``summary.md`` into ``out``, and return both paths.
 
-    Each figure is also a file in ``figures``.
+    Each figure is also an SVG file in ``figures`` and, with ``pdf``, a PDF file.
 
     Raises RapidError when nothing is stored.
     """
@@ -86,7 +72,7 @@ def write(store: Store, out: Path, *, compare_commits: bool) -> list[Path]:
     page, tables = out / "index.html", out / "summary.md"
     markdown = "".join(f"{part}\n" for part in _markdown(store, found))
     terms = "".join(f"<dt>{escape(a)}</dt><dd>{escape(b)}</dd>" for a, b in list_terms(markdown).items())
-    parts = _markdown(store, found, _Figures(out / "figures"), f"## Terms\n\n<dl>{terms}</dl>\n")
+    parts = _markdown(store, found, _Figures(out / "figures", pdf), f"## Terms\n\n<dl>{terms}</dl>\n")
     page.write_text(_render("\n".join(parts)), encoding="utf-8")
     tables.write_text(markdown, encoding="utf-8")
     return [page, tables]
@@ -173,15 +159,18 @@ _HEAD = (
 class _Figures:
     """Saves each figure under a name of its own, and returns it as a block of HTML."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, folder: Path, pdf: bool) -> None:
+        self._folder, self._pdf = folder, pdf
         self._names: Counter[str] = Counter()
 
     def show(self, plot: Plot, topic: str, kind: str = "detail") -> str:
         self._names[name := f"{topic}-{plot.name}"] += 1
         number = f"-{self._names[name]}" * (self._names[name] > 1)
-        (self._folder / f"{name}{number}.svg").write_text(plot.svg, encoding="utf-8")
-        html = f"<div class=wide>{plot.svg}</div><figcaption>{escape(plot.caption)}</figcaption>"
+        svg = plot.svg
+        (self._folder / f"{name}{number}.svg").write_text(svg, encoding="utf-8")
+        if self._pdf:
+            save_pdf(plot.figure, self._folder / f"{name}{number}.pdf")
+        html = f"<div class=wide>{svg}</div><figcaption>{escape(plot.caption)}</figcaption>"
         # a blank line would end the block
         return "\n".join(
             ["", f"<figure class={kind}>", *filter(str.strip, html.splitlines()), "</figure>", ""]

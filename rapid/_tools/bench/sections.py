@@ -11,12 +11,19 @@ from rapid._tools.bench.experiments import START
 from rapid._tools.bench.joining import OPTIONS, Joining
 from rapid._tools.bench.layout import Layout
 from rapid._tools.bench.origin import Circumstances
+from rapid._tools.bench.peers import KINSHIP_STREAMS
 from rapid._tools.bench.phases import name_outcome, split_sequences
 from rapid._tools.bench.results import TIMES, Values, compute_values, is_disturbed, measure_wait
 from rapid._tools.bench.runs import Run, Time
 from rapid._tools.bench.store import FAILED, MISSING, OK, SPOILED
 from rapid._tools.bench.virtual import CAVEATS
 
+_CAVEATS = CAVEATS | {
+    "kinship": (
+        f"kinship accepts {KINSHIP_STREAMS} streams from one address, which all members of a machine share."
+        " In larger clusters that can delay or stall its joins, so compare with kinship-raised."
+    )
+}
 _WORDING = {repr(KeyboardInterrupt()): "stopped by Ctrl-C or a signal"}
 
 
@@ -255,9 +262,9 @@ def tell_apart(found: Sequence[Section]) -> list[str]:
 
 
 def list_caveats(cells: Iterable[Cell]) -> list[str]:
-    """Return a note for each simulator among these results, which says what its model leaves out."""
+    """Return the caveat of each system that has one, such as the omissions of a simulator's model."""
     systems = (cell.runs[0].system for cell in cells)
-    return list(dict.fromkeys(CAVEATS[system] for system in systems if system in CAVEATS))
+    return list(dict.fromkeys(_CAVEATS[system] for system in systems if system in _CAVEATS))
 
 
 def _make_cells(runs: Sequence[Run], suffix: str, distinction: str) -> Iterator[Cell]:

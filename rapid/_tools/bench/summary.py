@@ -12,8 +12,9 @@ from rapid._tools.bench.tables import NOTHING, find_title, format_number, spread
 
 HEADER = (
     *("experiment", "conditions", "N", "measured", "best", "median", "next", "median"),
-    *("difference", "ratio", "how sure", "failed or disturbed runs"),
+    *("difference", "ratio", "verdict", "failed or disturbed runs"),
 )
+_VERDICTS = {"higher": "the best is ahead", "lower": "over all runs, the next is ahead"}
 INTRODUCTION = (
     "The best system of each experiment and size has the smallest share of failed runs, and then the smallest"
     " median. The next system is compared with the best: the difference is that of their medians, and the"
@@ -73,4 +74,8 @@ def _lead(ranked: Sequence[Cell], name: str, failures: Mapping[Cell, tuple[int, 
     else:
         best, second = ranked[:2]
         _, ratio, verdict = Pair(best, second).compare(name)
-        yield from (format_change(best.column(name), second.column(name)), ratio, verdict)
+        yield from (
+            format_change(best.column(name), second.column(name)),
+            ratio,
+            _VERDICTS.get(verdict, verdict),
+        )

@@ -3,17 +3,33 @@
 from collections.abc import Iterable, Sequence
 from statistics import median
 
+from rapid._tools.bench.experiments import COLD, NOISE
+
 NOTHING = "–"  # noqa: RUF001 - an en dash is intended
+HEADINGS = {
+    "bootstrap": "Forming a cluster from running processes",
+    COLD: "Starting processes and forming a cluster",
+    "crash": "Removing killed members",
+    "freeze": "Removing frozen members",
+    "idle": "The cost of an idle cluster",
+    "churn": "Restarting one member after another",
+    "loss-in": "One member loses 80 % of its inbound packets",
+    "loss-out": "One member loses 80 % of its outbound packets",
+    "flipflop-in": "One member's inbound link fails and recovers repeatedly",
+    "flipflop-out": "One member's outbound link fails and recovers repeatedly",
+    **{name: f"Every link loses {percent} % of its packets" for name, percent in NOISE.items()},
+}
+"""The heading of each experiment. The experiment of a script has only its name."""
 TITLES = {
-    "bootstrap_seconds": "seconds until all see all",
-    "bootstrap_sizes": "distinct sizes",
+    "bootstrap_seconds": "seconds to form the cluster",
+    "bootstrap_sizes": "different view sizes seen",
     "start_cpu_ms": "CPU ms of a start",
     "cpu_with_starts": "CPU s, with the starts",
     "crash_seconds": "seconds until all survivors agree",
-    "crash_views": "view changes of a survivor, most",
-    "crash_sizes": "distinct sizes after",
+    "crash_views": "most view changes of a survivor",
+    "crash_sizes": "different view sizes seen afterwards",
     "idle_cpu": "CPU, % of a core",
-    "idle_bytes": "B/s",
+    "idle_bytes": "bytes/s",
     "idle_packets": "packets/s",
     "idle_views": "view changes",
     "restart_seconds": "seconds per restart",
@@ -22,7 +38,7 @@ TITLES = {
     "is_exact": "only the faulty one removed, by all (1) or not (0)",
     "removed_by": "others that removed it, %",
     "removal_seconds": "seconds until all others removed it",
-    "fault_views": "view changes of another, most",
+    "fault_views": "most view changes of a healthy member",
     "healthy_removed": "healthy members removed by others",
     "healthy_removals": "removals of healthy members",
     "removed_by_faulty": "healthy members removed by the faulty one",

@@ -5,8 +5,8 @@ from rapid._tools.bench.results import BUSY
 _TERMS = {
     "N": "The number of members.",
     "runs": "The number of successful runs, followed by the others. Each run has a new cluster.",
-    "all see all": "Every member has a view with all N members.",
-    "distinct sizes": "How many different view sizes the members reported. Fewer mean a more stable view.",
+    "form the cluster": "Every member has a view with all N members.",
+    "view sizes": "Fewer different sizes mean a more stable view.",
     "warm": "The processes run and listen before the clock starts, and then all join.",
     "cold": "The clock also counts the start of the processes.",
     "settle": "The seconds for which a cluster rests after it has formed, before the next step.",

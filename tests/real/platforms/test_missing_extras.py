@@ -30,7 +30,7 @@ CASES = [
     (
         "bench",
         "matplotlib",
-        ("-c", "from rapid._tools.bench.plots import create_figure; create_figure(1, 1)"),
+        ("-c", "from rapid._tools.bench.drawing import create_figure; create_figure(1, 1)"),
     ),
     ("cron", "cronsim", CRON),
     ("dns", "dns", SRV),

@@ -9,6 +9,7 @@ from benchmarks.paper import layouts
 from rapid._tools.bench import answer_plots, report
 from rapid._tools.bench.answer import list_sentences
 from rapid._tools.bench.comparison import tabulate_ratios
+from rapid._tools.bench.plots import plots
 from rapid._tools.bench.runs import load
 from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import FAILED, Plan
@@ -123,13 +124,12 @@ def test_a_timeout_is_drawn_at_its_limit_although_it_was_noticed_later(store, mo
     assert [y for line in figures[0].axes[0].lines for y in line.get_ydata()] == [60.0]
 
 
-def test_a_crash_is_drawn_with_a_line_for_each_survivor_of_the_median_run(store, session, monkeypatch):
+def test_a_crash_is_drawn_with_a_line_for_each_survivor_of_the_median_run(store, session):
     for number, seconds in enumerate((9, 2, 4)):
         crash_of_four(store, session, "rapid", seconds, number)
-    figures = []
-    monkeypatch.setattr(answer_plots, "render_svg", figures.append)
-    assert [plot.name for plot in answer_plots.plot_answer(*read(store))] == ["removal"]
-    *lines, _legend = figures[0].axes[0].lines
+    (plot,) = answer_plots.plot_answer(*read(store))
+    assert plot.name == "removal"
+    *lines, _legend = plot.figure.axes[0].lines
     assert [list(line.get_ydata()) for line in lines] == [[4, 3, 3]] * 3
     assert [line.get_xdata()[1] for line in lines] == [4, 3.5, 3]
 
@@ -140,10 +140,11 @@ def test_no_legend_or_label_leaves_its_picture(store, session, monkeypatch):
         crash_of_four(store, session, system, 2.0)
     fail(store, session, "memberlist")
     figures = []
-    monkeypatch.setattr(answer_plots, "render_svg", figures.append)
     monkeypatch.setattr(layouts, "render_svg", figures.append)
     layouts.plot_layouts(read(store))
-    assert [plot for section in read(store) for plot in answer_plots.plot_answer(section)]
+    for draw in (answer_plots.plot_answer, plots):
+        figures += [plot.figure for section in read(store) for plot in draw(section)]
+    assert len(figures) == 8
     for figure in figures:
         figure.draw_without_rendering()
         assert all(figure.bbox_inches.contains(*corner) for corner in figure.get_tightbbox().corners())
@@ -170,7 +171,7 @@ def test_the_page_has_the_plots_and_sentences_before_any_table(store, session, t
     fail(store, session, "<memberlist>")
     page, tables = report.write(store, tmp_path / "out", compare_commits=False)
     top = page.read_text().partition("<table>")[0]
-    for text in ("Bootstrap time by size", "saw over time", "<dt>distinct sizes<", "<dt>settle<"):
+    for text in ("Bootstrap time by size", "saw over time", "<dt>view sizes<", "<dt>settle<"):
         assert text in top
     assert "&lt;memberlist&gt; took at least 16 times as long" in top
     assert "<memberlist>" not in page.read_text()

@@ -38,8 +38,8 @@ def test_the_summary_and_compare_give_one_verdict(store, slower, verdict):
         timed_bootstrap(store, session, theirs, system="kinship")
     (section,) = sections(load(store), compare_commits=False)
     _, [row] = summary([section])
-    assert row[-4:-1] == comparison(pair_series(section))[0][-4:-1]
-    assert row[-2] == verdict
+    assert [*row[-4:-2], verdict] == comparison(pair_series(section))[0][-4:-1]
+    assert row[-2] == {"higher": "the best is ahead"}.get(verdict, verdict)
 
 
 def test_the_summary_names_the_best_and_the_next(tmp_path: Path) -> None:
@@ -49,7 +49,7 @@ def test_the_summary_names_the_best_and_the_next(tmp_path: Path) -> None:
             bootstrap_of_three(store, session, "rapid", number)
             bootstrap_of_three(store, session, "kinship", number)
         _, [row] = summary(sections(load(store), compare_commits=False))
-    assert row[:4] == ["bootstrap (warm)", "settle 1", "3", "seconds until all see all"]
+    assert row[:4] == ["bootstrap (warm)", "settle 1", "3", "seconds to form the cluster"]
     assert {row[4], row[6]} == {"rapid 1", "kinship 1"}
     assert (row[-4], row[-2]) == ("+0 %", UNDECIDED)
 
@@ -66,7 +66,7 @@ def test_two_commits_are_compared(tmp_path: Path, capsys: pytest.CaptureFixture[
     printed = capsys.readouterr()
     assert "before  commit aaaa; " in printed.out
     assert "after   commit bbbb; " in printed.out
-    assert "seconds until all see all" in printed.out
+    assert "seconds to form the cluster" in printed.out
     assert "the machines differ" in printed.err
     with Store(one) as store:
         bootstrap_of_three(store, store.session(replace(ORIGIN, code="cccc")))

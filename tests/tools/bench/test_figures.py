@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from rapid._tools.bench import report
 from rapid._tools.bench.answer_plots import plot_answer
-from rapid._tools.bench.peers import PEERS
+from rapid._tools.bench.peers import PEERS, add_best_set_ups, named
 from rapid._tools.bench.plots import plots
 from rapid._tools.bench.runs import load
 from rapid._tools.bench.sections import sections
@@ -38,6 +39,71 @@ def bootstrap(store, system, nodes, first=0.1, last=0.2, *, busy=0.0, outcome=OK
 def draw(store):
     (section,) = sections(load(store), compare_commits=False)
     return {plot.name: plot.caption for plot in (*plot_answer(section), *plots(section))}
+
+
+def render(store):
+    """Return the text of each figure, as one line."""
+    (section,) = sections(load(store), compare_commits=False)
+    texts = {
+        plot.name: re.findall(r">([^<]+)</text>", plot.svg)
+        for plot in (*plot_answer(section), *plots(section))
+    }
+    return {name: " ".join(parts) for name, parts in texts.items()}
+
+
+def test_each_figure_of_disturbed_runs_says_so(store):
+    bootstrap(store, "rapid", 10, busy=100.0)
+    bootstrap(store, "memberlist", 10)
+    figures = render(store)
+    assert figures.keys() == {"time", "steps", "distribution", "sizes"}
+    assert all("disturbed runs of rapid, so" in text for text in figures.values())
+    bootstrap(store, "rapid", 10)
+    figures = render(store)
+    assert all("1 disturbed, left out" in text and "too high" not in text for text in figures.values())
+
+
+def test_the_figure_of_a_disturbed_crash_says_so(store, monkeypatch):
+    crash_of_four(store, 1, "rapid", 2.0)
+    assert "disturbed" not in render(store)["removal"]
+    monkeypatch.setattr("rapid._tools.bench.results.measure_others", lambda run: 100.0)
+    assert "disturbed all runs" in render(store)["removal"]
+
+
+def test_the_steps_are_those_of_each_systems_median_run(store):
+    for system, times in (("rapid", (0.2, 0.9, 0.4)), ("kinship", (9.0, 1.0, 2.0))):
+        for last in times:
+            bootstrap(store, system, 4, last=last)
+    (section,) = sections(load(store), compare_commits=False)
+    (panel,) = next(plot for plot in plot_answer(section) if plot.name == "steps").figure.axes
+    last_steps = {}
+    for line in (line for line in panel.lines if len(line.get_xdata())):
+        last_steps[line.get_color()] = max(last_steps.get(line.get_color(), 0), line.get_xdata()[-2])
+    assert sorted(last_steps.values()) == pytest.approx([0.4, 2.0])
+
+
+def test_a_report_names_kinships_limit_and_gives_each_figure_as_pdf(store, tmp_path):
+    bootstrap(store, "kinship", 4)
+    _, summary = report.write(store, tmp_path, compare_commits=False, pdf=True)
+    assert "kinship-raised" in summary.read_text()
+    figures = list(tmp_path.glob("figures/*.svg"))
+    assert len(figures) == 4
+    for figure in figures:
+        assert "default connection limit" in figure.read_text()
+        assert figure.with_suffix(".pdf").read_bytes().startswith(b"%PDF")
+
+
+@pytest.mark.parametrize(
+    ("asked", "largest", "measured"),
+    [
+        ("rapid,kinship", 16, "rapid,kinship"),
+        ("rapid,kinship", 17, "rapid,kinship,kinship-raised"),
+        ("kinship-raised,kinship", 40, "kinship-raised,kinship"),
+        ("rapid,memberlist", 40, "rapid,memberlist"),
+    ],
+)
+def test_kinship_also_runs_in_its_best_set_up_where_its_limit_matters(asked, largest, measured):
+    peers = add_best_set_ups([named(name) for name in asked.split(",")], largest)
+    assert [peer.name for peer in peers] == measured.split(",")
 
 
 def test_a_caption_counts_the_runs_that_its_figure_shows_of_each_system(store):
@@ -107,7 +173,7 @@ def test_no_labels_overlap(store, monkeypatch, sizes, first, last):
     monkeypatch.setattr(Figure, "savefig", save)
     for nodes in sizes:
         bootstrap(store, "rapid", nodes, first, last)
-    draw(store)
+    render(store)
     pairs = [pair for row in labels for pair in combinations([one for one in row if one.get_text()], 2)]
     assert pairs
     assert not [(a, b) for a, b in pairs if a.get_window_extent().padded(1).overlaps(b.get_window_extent())]

@@ -225,8 +225,10 @@ def test_the_model_is_slowed_too_and_a_predicted_timeout_is_stored(store):
     assert late.outcome == FAILED
 
 
-def test_a_file_of_format_4_is_reported_beside_the_paper(tmp_path):
+def test_a_file_of_format_4_is_reported_beside_the_paper(tmp_path, monkeypatch):
     with Store(Path(shutil.copy(Path(__file__).with_name("results-4.sqlite"), tmp_path))) as store:
+        assert not list(list_exhibits(load(store))), "its clusters are far smaller than the paper's"
+        monkeypatch.setattr("rapid._tools.bench.beside_paper._SMALLEST", 1)
         runs = list(load(store))
         summary = "\n".join(report._markdown(store, sections(runs, compare_commits=False)))
     _, times, sizes, crash = list_exhibits(runs)

@@ -36,8 +36,17 @@ def test_the_table_has_the_median_and_range_of_the_successful_runs(store):
     store.end(store.begin(session, plan(4)), FAILED, "late")
     missing(store, session, "memberlist")
     assert rows(load(store))[:2] == [
-        ["bootstrap", "rapid", "3", "3, 1 failed", "seconds until all see all", "2.50", "1.50 to 7", "warm"],
-        ["bootstrap", "memberlist", "3", "missing", "seconds until all see all", "-"],
+        [
+            "bootstrap",
+            "rapid",
+            "3",
+            "3, 1 failed",
+            "seconds to form the cluster",
+            "2.50",
+            "1.50 to 7",
+            "warm",
+        ],
+        ["bootstrap", "memberlist", "3", "missing", "seconds to form the cluster", "-"],
     ]
 
 
@@ -74,7 +83,7 @@ def test_a_run_prints_its_time_without_any_extra(tmp_path):
     # the agents must not see the secret, which they would refuse
     variables = environment() | {"RAPID_SECRET": "weak"}
     done = run_python("-c", WITHOUT_EXTRAS, *arguments.split(), cwd=tmp_path, env=variables)
-    assert re.search(r"bootstrap +rapid-embedded +3 +1 +seconds until all see all +\d", done.stdout)
+    assert re.search(r"bootstrap +rapid-embedded +3 +1 +seconds to form the cluster +\d", done.stdout)
 
 
 def test_a_separator_of_thousands_is_named(capsys):

@@ -78,7 +78,9 @@ def test_the_report_names_the_machine_the_code_and_missing_runs(tmp_path: Path) 
     assert "| memberlist 1 | 3 | missing |" in markdown
     captions = html.count("<figcaption>")
     assert captions == html.count("<svg") == 4
-    assert html.count("1 run of each") + html.count("one run of each") == captions + 1  # and the conditions
+    assert (
+        html.count("1 run of each") + html.count("with the median time") == captions + 1
+    )  # and the conditions
     # a page of its own: nothing is loaded from elsewhere
     assert "<script" not in html
     assert 'src="' not in html

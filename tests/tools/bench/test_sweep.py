@@ -208,7 +208,8 @@ def test_spread_joiners_begin_at_their_own_times(experiment, layout, store):
     assert all(at > delay for at, delay in zip(joined, (0.5, 3.0, 3.3), strict=True))
 
 
-def test_the_comparison_with_the_paper_shows_the_spread_run_too(store):
+def test_the_comparison_with_the_paper_shows_the_spread_run_too(store, monkeypatch):
+    monkeypatch.setattr("rapid._tools.bench.beside_paper._SMALLEST", 30)
     options = {"sizes": [30], "layouts": {30: Layout(30)}, "predicts": True}
     planned = [
         *plans(options={"settle": 0}, **options),
