@@ -165,8 +165,8 @@ class CatchUp:
         The same two digests must differ twice in a row, because entries may still be on their way.
         """
         own_digest = epoch.gossip.digest
-        # members without a vote do not receive the gossip of others, nor do any before it is flooded
-        floods = epoch.gossip.divert is None and epoch.votes and epoch.configuration.votes(peer)
+        # members without a vote do not receive the gossip of others
+        floods = epoch.gossip.is_comparable and epoch.votes and epoch.configuration.votes(peer)
         if digest == own_digest or not floods:
             self._unequal.pop(peer, None)
         elif self._unequal.get(peer) != (own_digest, digest):  # entries may be on their way

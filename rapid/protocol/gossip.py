@@ -115,7 +115,13 @@ class Gossip:
     def flood(self, now: float) -> None:
         """Switch from the convergecast's tree to plain gossip, and send the neighbours all entries."""
         self.divert = None
-        self.due = now
+        if self._log:
+            self.due = now
+
+    @property
+    def is_comparable(self) -> bool:
+        """Whether a lasting difference of digests shows a loss. Only a large tree may last that long."""
+        return self.divert is None or self._mesh
 
     @property
     def alerts(self) -> list[Alert]:
@@ -127,10 +133,15 @@ class Gossip:
 
     def send_empty(self, targets: Sequence[Endpoint]) -> None:
         """Send an empty batch, which tells the targets that this member still uses the convergecast."""
-        batch = self._new_batch()
-        batch.collected = True
+        batch = self.build_collected()
         for target in targets:
             self._send(target, batch)
+
+    def build_collected(self, entries: Sequence[GossipEntry] = ()) -> GossipBatch:
+        """Return a batch of the convergecast, which may be empty."""
+        batch = self._batch([(entry, None) for entry in entries]) or self._new_batch()
+        batch.collected = True
+        return batch
 
     def send_now(
         self, entries: Sequence[GossipEntry], targets: Sequence[Endpoint], *, collected: bool = False

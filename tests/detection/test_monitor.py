@@ -90,8 +90,8 @@ def test_members_begin_to_probe_at_any_time_within_an_interval() -> None:
     firsts = [
         min(edge.at for edge in Bench(settings=settings, seed=n).monitor.edges.values()) for n in range(40)
     ]
-    assert 0.0 <= min(firsts) < 0.5
-    assert 3.5 < max(firsts) <= 4.0
+    assert 0.0 <= min(firsts) - settings.batch_idle_window < 0.5
+    assert 3.5 < max(firsts) - settings.batch_idle_window <= 4.0
 
 
 def test_an_edge_holds_the_rings_on_which_its_subject_is_observed() -> None:
@@ -419,15 +419,19 @@ def test_new_subjects_are_probed_later_after_a_bulk_join(crowd: int, intervals: 
     assert bench.edge(bench.other).at == other, "one that is known already is probed as before"
 
 
-def test_a_few_new_subjects_are_probed_with_the_others() -> None:
+@pytest.mark.parametrize(
+    ("before", "options", "skipped"),
+    [(0.101, {}, 0), (0.099, {}, 1), (0.005, {"after_failure": True}, 0), (0.101, {"leaves": True}, 1)],
+)
+def test_new_subjects_are_probed_with_the_others_once_the_view_has_spread(before, options, skipped) -> None:
     bench = Bench(size=6)
     bench.run(5.0)
     tick = bench.edge(bench.other).at
     restarted = Member(bench.one, id_of("r"))
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, bench.settings.k)
-    bench.monitor.configure(renewed, at(0), tick - 0.005)
-    assert bench.edge(bench.one).at == pytest.approx(tick)
+    bench.monitor.configure(renewed, at(0), tick - before, **options)
+    assert bench.edge(bench.one).at == pytest.approx(tick + skipped * bench.settings.probe_interval)
 
 
 def test_a_slow_join_into_a_small_cluster_does_not_count_for_each_later_joiner() -> None:

@@ -156,7 +156,7 @@ def test_after_many_leaves_the_new_subjects_are_probed_ring_by_ring_within_four_
         edges = sorted(bench.monitor.edges.items(), key=lambda item: item[1].rings)
         return [bench.sent(subject)[0] / interval for subject, _ in edges]
 
-    assert max(list_first_probes(8)) <= 1
+    assert max(list_first_probes(8)) <= 1 + Settings().batch_idle_window / interval
     spread = list_first_probes(9)
     assert all(a < b for a, b in pairwise(spread))
     assert 1 <= spread[0] < 2

@@ -74,6 +74,12 @@ class Insider(Process):
         """What it was about to report."""
         return [(alert.subject, alert.status, alert.rings) for alert in self.state.epoch.batch.take()]
 
+    def requests(self) -> list[tuple[Member, Status, int]]:
+        """What it has reported in this epoch, or was about to."""
+        return [
+            (alert.subject, alert.status, alert.rings) for alert in self.state.epoch.gossip.alerts
+        ] + self.reports()
+
     def get_lease(self) -> float:
         """Return the end of a lease that it has asked for at 0 s."""
         self.node.use_lease(True, 0.0)
@@ -281,7 +287,7 @@ def test_a_voter_reports_its_own_wishes(voters: tuple[int, ...]) -> None:
     insider.node.update(1.0, metadata=ZONE)
     insider.node.leave(1.0)
     own = [(replace(me, metadata=ZONE), Status.UPDATED, ALL_RINGS), (me, Status.LEAVING, ALL_RINGS)]
-    assert insider.reports() == (own if 0 in voters else [])
+    assert insider.requests() == (own if 0 in voters else [])
 
 
 def test_updates_are_asked_for_one_after_the_other_until_a_view_has_the_last() -> None:
@@ -290,7 +296,7 @@ def test_updates_are_asked_for_one_after_the_other_until_a_view_has_the_last() -
     for wanted in (first, second):
         insider.node.update(1.0, metadata=wanted.metadata)
     for wanted in (first, second):
-        assert insider.reports() == [(wanted, Status.UPDATED, ALL_RINGS)]
+        assert insider.requests() == [(wanted, Status.UPDATED, ALL_RINGS)]
         decide(insider, Cut.of(updated=[wanted]))
     assert (insider.node.member, insider.node.wanted) == (second, None)
 

@@ -386,10 +386,10 @@ def late_leave_evicts_the_successor(plant: pytest.MonkeyPatch) -> None:
 def gossip_of_non_members_counts(plant: pytest.MonkeyPatch) -> None:
     real = Membership.on_gossip
 
-    def on_gossip(state: Membership, batch: GossipBatch, now: float) -> None:
+    def on_gossip(state: Membership, batch: GossipBatch, now: float, token: Hashable | None = None) -> None:
         mine = state.configuration
         if batch.sender in mine or batch.version != mine.version:
-            real(state, batch, now)
+            real(state, batch, now, token)
         else:
             state.epoch.receive(batch, now)
 

@@ -83,8 +83,8 @@ class Agreement:
         self._proposals_size = 0
         self.proposal: Cut | None = None
         """The proposal of this member."""
-        self._removed_voters = 0
-        """The number of voters that this member's proposal removes, and that may not vote."""
+        self._failed_voters = self._removed_voters = 0
+        """The number of voters that this member's proposal removes as failed, and in all."""
         self._ranks: dict[Rank, None] = {}
         self._rounds = 0
         """The number of classic rounds that this member has coordinated."""
@@ -124,11 +124,10 @@ class Agreement:
         only hold up leases during the first half of the classic round.
         """
         self.proposal = cut
-        # among many voters, a needless classic round would flood the cluster at each scale-down
-        gone = (removal.endpoint for removal in cut.removed if self._are_few or not removal.left)
-        self._removed_voters = self._configuration.count_voters(gone)
+        self._failed_voters = self._configuration.voters_failed(cut.removed)
+        self._removed_voters = self._configuration.count_voters(removal.endpoint for removal in cut.removed)
         self._store_proposal(cut, None, now)
-        if self._are_few or self._configuration.voters_failed(cut.removed) <= tolerance(self.instance.n):
+        if self._are_few or self._failed_voters <= tolerance(self.instance.n):
             self.instance.propose(cut.digest)
         else:
             self.instance.preferred = cut.digest
@@ -181,6 +180,7 @@ class Agreement:
         """Start the fast round's timeout when the convergecast ends, as all voters now see the votes."""
         if self.proposals:
             self._schedule_round(now)
+            self._hurry_round(now)
 
     def respond(self, now: float) -> None:
         """Gossip this member's promises and votes in response to the statements that it has received."""
@@ -208,7 +208,10 @@ class Agreement:
         for endpoint in (*self._detector.failing, *(seat.endpoint for seat in self._configuration.seats)):
             index = self._configuration.voter_index(endpoint)
             silent |= 0 if index is None else 1 << index
-        lost = instance.fast_round_lost(silent) or self._removed_voters > tolerance(instance.n)
+        # leavers vote unless they have given up, so only a cheap classic round is worth starting for them
+        is_cheap = self._are_few and self._gossip.divert is None
+        absent = self._removed_voters if is_cheap else self._failed_voters
+        lost = instance.fast_round_lost(silent) or absent > tolerance(instance.n)
         if lost and instance.highest_round == FAST.round:
             stagger = self._settings.coordinator_stagger + self._delays.coordinator_pause(now)
             self._round_at = min(self._round_at, now + self._coordinator_position() * stagger)

@@ -11,8 +11,8 @@ from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
 
-FEW_STAYING = 20
-"""With more staying voters, a connection to each would be a high price for one leave."""
+SPARE = 1
+"""How many more voters are probed first than must answer."""
 
 
 class Departures:
@@ -25,12 +25,13 @@ class Departures:
     If no voter stays, the cut waits for the *heir* that it promotes. ``silent_heirs`` have missed a probe, so
     the next cut should choose another one.
 
-    If few voters depart and more than ``FEW_STAYING`` stay, this voter's subjects serve as a sample.
+    A probe of any voter but a subject needs a new connection. So if few voters depart, the subjects serve as
+    a sample. Otherwise the first probes go to just enough further voters.
     """
 
     def __init__(self, configuration: Configuration, me: Endpoint, settings: Settings) -> None:
-        self._sample: list[Endpoint] = []
-        """The subjects whose answers would be enough."""
+        self._first: list[Endpoint] = []
+        """The voters to probe first, whose answers would be enough."""
         self._configuration = configuration
         self._me = me
         self._settings = settings
@@ -94,7 +95,7 @@ class Departures:
             self._settings.probe_timeout / 2, self._repeats, self._settings.quorum_timeout
         )
         self._repeats += 1
-        return self._sample if self._sample and self._repeats == 1 else self._awaited
+        return self._first if self._repeats == 1 else self._awaited
 
     def _follow(self, cut: Cut, now: float) -> None:
         """Probe the voters again if the cut has changed after a long wait, in which they may have failed."""
@@ -111,16 +112,21 @@ class Departures:
             return []
         gone = {removal.endpoint for removal in cut.removed}
         gone.update(member.endpoint for member in cut.updated if not member.votes)
-        departing, self._sample = view.count_voters(gone), []
-        if view.voter_count - departing > FEW_STAYING:
-            sample = [one for one in dict.fromkeys(view.voting_subjects(self._me)) if one not in gone]
-            if departing <= tolerance(view.voter_count) and 2 * len(sample) > view.k:
-                self._sample = [one for one in sample if one not in (self._heard or ())]
-                if departing * len(self._sample) <= view.k - self._settings.h:  # as for H of K reports
-                    return []
-        staying = [voter for voter in (*view.voters, *self._heirs) if voter in view and voter not in gone]
         # a durable voter that this cut removes as failed still counts towards the size of the quorum
         seats = [seat.endpoint for seat in view.seats_after(cut)]
-        silent = [voter for voter in (*staying, *seats) if voter not in (self._heard or (self._me,))]
+        heard, departing = self._heard or {self._me}, view.count_voters(gone)
+        has_subjects = self._me in view and view.voter_count - len(view.seats) > 1
+        neighbours = view.voting_subjects(self._me) if has_subjects else ()
+        subjects = [one for one in dict.fromkeys(neighbours) if one not in gone]
+        self._first = [one for one in subjects if one not in heard]
+        has_sample = departing <= tolerance(view.voter_count) and 2 * len(subjects) > view.k and not seats
+        if has_sample and departing * len(self._first) <= view.k - self._settings.h:  # as for H of K reports
+            return []
+        staying = [voter for voter in (*view.voters, *self._heirs) if voter in view and voter not in gone]
+        silent = [voter for voter in (*staying, *seats) if voter not in heard]
         voters = view.voting_members_after(cut) + len(seats)
-        return silent if voters - len(silent) < classic_quorum(max(1, voters)) else []
+        missing = classic_quorum(max(1, voters)) - (voters - len(silent))
+        if not has_sample:
+            further = [voter for voter in silent if voter not in subjects]
+            self._first += further[: max(0, missing + SPARE - len(self._first))]
+        return silent if missing > 0 else []

@@ -15,7 +15,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
-from rapid.protocol.epoch.convergecast import find_root
+from rapid.protocol.epoch.tree import find_root
 from rapid.protocol.gossip import Gossip
 
 HOLD = 2

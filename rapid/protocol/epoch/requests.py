@@ -64,6 +64,7 @@ class Requests:
         self._expects_offers = False
         self._first = inf
         self._quiet_at = self._expected_until = self._flooded_at = -inf
+        self._head_start = 0.0
         self.turn: Timer = Timer()
 
     def follow(self, previous: Requests, cut: Cut) -> None:
@@ -101,9 +102,18 @@ class Requests:
         """Wait for further requests after a write, since schedules write at the same instant."""
         self._wait(now, is_single=False)
 
-    def on_flood(self, now: float) -> None:
-        """Begin the turns anew, because the requests reach the voters after the tree's root only now."""
-        self._flooded_at = now
+    def on_flood(self, now: float, head_start: float = 0.0) -> None:
+        """Begin the turns anew, because the requests reach the voters after the tree's root only now.
+
+        A silent root has used up ``head_start`` seconds of its turn.
+        """
+        self._flooded_at, self._head_start, self.turn.due = now, head_start, now
+
+    def on_heard(self, voter: Endpoint) -> None:
+        """Give the earlier voters their full turns, if one of them takes part in the flood."""
+        index = self._configuration.voter_index
+        if self._head_start and (index(voter) or 0) < (index(self._context.me) or 0):
+            self._head_start = 0.0
 
     def choose(self, own: Cut | None, proposals: Collection[Cut], now: float) -> Cut | None:
         """Return the cut to propose now, or None. ``own`` is that of this voter's cut detector."""
@@ -140,4 +150,4 @@ class Requests:
         stagger = context.settings.coordinator_stagger + context.delays.coordinator_pause(now)
         expects = self._expected and all(removal.left for removal in own.removed)  # a failure does not wait
         begin = max(self._quiet_at, self._flooded_at, self._expected_until if expects else -inf)
-        return begin + earlier * stagger
+        return begin + max(0.0, earlier * stagger - self._head_start)

@@ -157,6 +157,8 @@ def test_gossip_of_the_next_epoch_counts_once_that_has_begun() -> None:
     told: list[tuple[Endpoint, GossipBatch | Decided]] = []
 
     def script(source: Endpoint, to: Endpoint, message: Message) -> Message | None:
+        if isinstance(message, GossipBatch):
+            message.collected = False  # in a flood, each member gets all votes
         if late not in (source, to):
             return message
         if isinstance(message, GossipBatch | Decided) and to == late:

@@ -51,7 +51,6 @@ def test_the_last_members_wait_for_a_leaver_that_has_missed_the_decision():
     world, members = cluster(1, 2)
     *informed, late = members
     world.leave(members)
-    world.run(0.01)
     world.black_hole(informed, late, both=False)
     world.run(0.6)
     assert [world.processes_of(member)[-1].node.configuration.size for member in members] == [0, 0, 3]

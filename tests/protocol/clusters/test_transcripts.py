@@ -74,7 +74,7 @@ def crash_in_a_cluster_of_five() -> Recording:
 
 def join_through_a_relay() -> Recording:
     """m3 asks m0 to be let in, and m0 passes the request on to the other observers. Each reports m3 UP on its
-    rings. Once they have decided, m3 receives the view that it is in as a snapshot."""
+    rings to the first voter, which proposes it. Once they have decided, m3 gets its view as a snapshot."""
     recording = Recording(3, 0, 1, 2, 3)
     recording.world.start(recording.world.add_members(1))
     recording.world.expect_agreement(within=10.0)
@@ -107,8 +107,8 @@ def fast_round_that_fails() -> Recording:
 
 def leave() -> Recording:
     """m2 reports itself as LEAVING, and votes for its own removal. It ends once it sees that
-    another member knows of the decision. Where three members remove one, a classic round starts at once,
-    since the fast one needs the vote of all three; here it wins all the same."""
+    another member knows of the decision. The first voter proposes the cut once a majority of the staying
+    voters has answered a probe, collects the votes, and announces the decision."""
     recording = Recording(3, 0, 1, 2)
     recording.world.leave(recording.members[2])
     recording.world.expect_agreement(within=10.0)
@@ -119,7 +119,7 @@ def leave() -> Recording:
 def wave_of_leaves() -> Recording:
     """m4 to m7 leave together, in a cluster that is too large for a full mesh. Each reports itself on all
     rings, and the reports travel up a tree to m7, the first voter. When they pause, it proposes all in one
-    cut, without their alerts. The others adopt that cut, and their votes take the same tree."""
+    cut, without their alerts. The others adopt that cut, and answer it with their votes."""
     recording = Recording(8, 0, 7, settings=Settings.lan(full_mesh_limit=4))
     recording.world.leave(recording.members[4:])
     recording.world.expect_agreement(within=10.0)

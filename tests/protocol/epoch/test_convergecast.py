@@ -12,8 +12,9 @@ from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.protocol.epoch.convergecast import STALL, find_parent, find_root
+from rapid.protocol.epoch.convergecast import STALL
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.epoch.tree import find_parent, find_root
 from rapid.protocol.messages import Decided, GossipBatch
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings

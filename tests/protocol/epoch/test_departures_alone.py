@@ -10,7 +10,7 @@ from rapid.overlay.amendments import list_heirs
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import PROTOCOL_LEVEL, NodeId
-from rapid.protocol.epoch.departures import FEW_STAYING, Departures
+from rapid.protocol.epoch.departures import Departures
 from rapid.settings import Settings
 from tests.protocol.fakes import named
 from tests.protocol.situations import HERE
@@ -30,9 +30,7 @@ def voter_of(voters):
 
 
 @pytest.mark.parametrize("cut", [LEAVE, Cut.of(updated=[replace(named(1), votes=False)])])
-@pytest.mark.parametrize(
-    ("voters", "needed"), [(2, 0), (3, 1), (4, 1), (5, 2), (7, 3), (FEW_STAYING + 1, 10)]
-)
+@pytest.mark.parametrize(("voters", "needed"), [(2, 0), (3, 1), (4, 1), (5, 2), (7, 3), (9, 4)])
 def test_a_departure_waits_for_a_majority_of_the_staying_voters(cut, voters, needed):
     departures = voter_of(voters)
     for number in range(2, 2 + needed):

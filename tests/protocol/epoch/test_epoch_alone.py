@@ -522,7 +522,7 @@ def test_gossip_of_a_member_shows_that_a_voter_reaches_it() -> None:
 
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_crowd_is_reported_in_steps_and_sent_in_one_batch(size: int) -> None:
-    alone = Alone(size)
+    alone = Alone.first_voter(size)
     crowd = [named(100 + number) for number in range(2 * module.AT_ONCE + 1)]
     alone.epoch.admit(crowd, 1.0)
     assert (len({alert.subject for alert in alone.alerted}), alone.epoch.due) == (
@@ -533,7 +533,7 @@ def test_a_crowd_is_reported_in_steps_and_sent_in_one_batch(size: int) -> None:
     alone.run(1.01)
     assert {alert.subject for alert in alone.alerted} == set(crowd)
     assert alone.epoch.agreement.proposal == (cut := Cut.of((), crowd))
-    sent = [(batch.alerts, batch.proposals) for batch in alone.received_by(at(1))[:1]]
+    sent = [(batch.alerts, batch.proposals) for batch in alone.received_by(alone.view.voters[-1])[:1]]
     assert sent == [((), (cut,))] * (size > 1)
 
 

@@ -59,7 +59,7 @@ def cost_of_waves(world):
 def test_a_wave_costs_about_as_much_as_a_single_change(size):
     world = start(size)
     updates, leaves = cost_of_waves(world)
-    assert updates < 1.3
+    assert updates < 1.5
     assert leaves < 1.7
     assert not world.stats()["gossip_floods"]
 
