@@ -162,7 +162,7 @@ class Leasing:
     def _create_keeper(self) -> LeaseKeeper:
         context, view, own = self._context, self._epoch.configuration, self._context.lease
         first = context.rng.getrandbits(NUMBER_BITS)
-        return LeaseKeeper(context.me, view, own.duration, first, own.joined, label=own.label)
+        return LeaseKeeper(context.me, view, own.duration, first, own.joined)
 
     def _pass_on(self, request: LeaseRequest, token: Hashable | None, now: float) -> None:
         """Answer a neighbour from this member's lease, or ask for one if this member renews none."""

@@ -56,7 +56,9 @@ class Starvation:
         self._unanswered += self._number is not None
         self._number, self._tried_at = 1 + context.rng.getrandbits(NUMBER_BITS), now
         keepers = [one for one in list_keepers(view)[:KEEPERS] if one != subject]
-        request = LeaseRequest(context.me, view.cluster_id, view.version, self._number, context.lease.label)
+        request = LeaseRequest(
+            context.me, view.cluster_id, view.version, self._number, context.lease.duration
+        )
         return [(keepers[self._unanswered % len(keepers)], request)] if keepers else []
 
     def on_lease(self, lease: Lease) -> None:

@@ -139,14 +139,13 @@ def test_an_invalid_or_inflating_packed_value_offers_nothing():
     assert read_offers({}) == ()
 
 
-@pytest.mark.parametrize(("own", "label"), [(2.0, 2.0), (4.0, 2.0), (5.0, 5.0)])
-def test_the_default_leases_of_both_releases_have_one_label_until_a_member_offers_work(own, label):
+@pytest.mark.parametrize(("own", "accepted"), [(2.0, [2.0]), (4.0, [2.0, 4.0]), (5.0, [5.0])])
+def test_the_duration_that_the_last_release_states_is_accepted_until_a_member_offers_work(own, accepted):
     durations = Durations(own)
-    assert (durations.held, durations.label) == (own, label)
     durations.follow(configuration(member(1)), 0.0)
-    assert (durations.held, durations.label) == (own, label)
+    assert list(filter(durations.accepts, [2.0, 4.0, 5.0])) == accepted
     durations.follow(configuration(member(1), member(2, 4.0)), 0.0)
-    assert (durations.held, durations.label) == (4.0, 4.0)
+    assert list(filter(durations.accepts, [2.0, 4.0, 5.0])) == [4.0]
 
 
 def test_work_that_outlasts_a_move_has_its_hand_off_time_only_once_it_is_hurried():

@@ -295,8 +295,8 @@ def test_a_member_asks_for_no_lease_beside_members_that_may_follow_other_rules(m
     assert holder.wake() == []
 
 
-def test_a_keeper_without_offers_states_the_duration_that_the_last_release_expects() -> None:
-    assert {query.message.duration for query in Holder(keeps=True).wake()} == {2.0}
+def test_a_keeper_without_offers_states_its_true_duration() -> None:
+    assert {query.message.duration for query in Holder(keeps=True).wake()} == {LAN.lease}
 
 
 def test_a_keeper_queries_a_silent_joiner_again_when_that_asks_for_its_first_lease() -> None:

@@ -48,7 +48,7 @@ def test_an_observer_without_work_tries_the_first_keepers_until_one_answers(cont
     for now in range(2, 13):
         ((keeper, request),) = starvation.try_lease(mine, subject, now)
         assert keeper == third
-        assert request == LeaseRequest(at(0), mine.cluster_id, mine.version, request.number, 2.0)
+        assert request == LeaseRequest(at(0), mine.cluster_id, mine.version, request.number, 4.0)
         starvation.on_lease(Lease(keeper, mine.cluster_id, mine.version, request.number, 0, False, False))
         assert bool(judge(starvation, [now])) is (now == 12)
     starvation.try_lease(mine, subject, 13)
