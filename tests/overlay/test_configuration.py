@@ -329,3 +329,14 @@ def test_every_member_has_k_observers_and_k_subjects_nearly_all_distinct() -> No
     assert set(watched.values()) == {K}
     distinct = [len(set(configuration.observers(endpoint))) for endpoint in configuration.endpoints]
     assert sum(distinct) / len(distinct) > 0.98 * K
+
+
+def test_neighbours_are_looked_up_again_only_after_the_members_have_changed() -> None:
+    first, me = of([member(number) for number in range(5)]), member(0).endpoint
+    subjects, observers = first.subjects(me), first.observers(me)
+    updated = first.apply(Cut.of(updated=[member(1, role="cache")]))
+    assert updated.subjects(me) is subjects
+    assert updated.observers(me) is observers
+    smaller = updated.apply(Cut.of([Removal(subjects[0], node_id(0), left=True)]))
+    assert subjects[0] not in smaller.subjects(me)
+    assert first.subjects(me) is subjects
