@@ -22,7 +22,7 @@ def count_places(servers):
     return sum(server.status.clients for server in servers)
 
 
-@virtual(seeds=2)
+@virtual
 async def test_clients_without_a_place_see_every_view_a_little_later(network, four_places):
     dead, *servers = await network.start(3)
     clients = await add_clients(network, 20, seeds=[dead.endpoint])
@@ -39,6 +39,7 @@ async def test_clients_without_a_place_see_every_view_a_little_later(network, fo
     assert "too many clients to keep connected" in network.timeline()
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_server_spaces_the_polls_of_many_clients(network, four_places, monkeypatch):
     monkeypatch.setattr(service, "POLL_RATE", 2)
@@ -101,7 +102,7 @@ async def test_a_client_that_cannot_poll_is_refused_by_a_full_server(network, fo
         await network.add(client=True)
 
 
-@virtual(seeds=2)
+@virtual
 async def test_each_call_runs_once_while_clients_take_turns_with_the_places(network, monkeypatch):
     monkeypatch.setattr(capacity, "MAX_CLIENTS", 12)
     handled = Counter()

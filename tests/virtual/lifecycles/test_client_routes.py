@@ -157,3 +157,29 @@ async def test_a_program_without_an_address_is_a_client_on_its_own_host(network)
             return client.view
 
     assert await network.spawn(address, follow()) == server.view
+
+
+@virtual
+async def test_a_slow_server_gets_the_time_that_its_handshake_takes(network):
+    await network.start(1)
+    network.link(latency=2.2)
+    (client,) = await add_clients(network, 1)
+    assert client.status.is_ready
+
+
+@virtual
+async def test_the_clients_of_one_process_dial_a_few_at_a_time(network, monkeypatch):
+    (server,), address = await network.start(1), network.address()
+    network.link(latency=0.1)
+    dialled = allow_only(network, monkeypatch, server.endpoint)
+
+    async def follow():
+        async with rapid.Cluster(seeds=[server.endpoint], client=True):
+            await asyncio.Future()
+
+    for _ in range(12):
+        network.spawn(address, follow())
+    await asyncio.sleep(0.2)
+    assert len(dialled) == 4
+    await network.until(lambda: server.status.clients == 12, 2)
+    assert len(dialled) == 12

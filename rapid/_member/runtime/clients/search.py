@@ -15,7 +15,7 @@ from math import inf
 from random import Random
 
 from rapid._base.listing import list_some
-from rapid._member.runtime.clients import HEARTBEAT
+from rapid._member.runtime.clients import SILENCE
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
@@ -25,6 +25,13 @@ STAGGER = 1.0
 wait makes each of them dial every server. Several silent addresses share this time."""
 SHORTEST_STAGGER = 0.05
 """The shortest such delay, which bounds the number of open attempts."""
+CROWDED_STAGGER = 2.0
+"""The further delay by an address that has completed the handshake."""
+LONGEST_ATTEMPT, LONG_ATTEMPTS = 20.0, 8
+"""The seconds that an attempt may take, and how many may do so. If clients gave up on crowded servers sooner,
+these would do nothing but shake hands in vain."""
+REDIAL = 1.5
+"""Seconds, for each of its open attempts, after which a balancer that has worked is dialled again."""
 REST = 0.25
 """The rest of a failed address, as a share of the search's duration, within these bounds:"""
 SHORTEST_REST, LONGEST_REST = 0.25, 4.0
@@ -67,13 +74,17 @@ class Search:
             first = min(rests, default=inf)
             if first <= now:
                 chosen = self._random.choice([a for a, t in zip(addresses, rests, strict=True) if t == first])
-                # a balancer that has worked before may have passed this attempt to a dead backend
-                self._rests_until[chosen] = now + max(HEARTBEAT, self.rest(now)) if chosen in known else inf
-                self._dials[chosen] += 1
-                self._open.append((chosen, now))
+                self._begin(chosen, now, may_balance=chosen in known and chosen not in members)
                 return chosen
             earliest = min(earliest, first)
         return earliest
+
+    def _begin(self, address: Endpoint, now: float, *, may_balance: bool) -> None:
+        self._dials[address] += 1
+        self._open.append((address, now))
+        # a balancer may have passed each open attempt to a dead backend
+        attempts = sum(other == address for other, _ in self._open)
+        self._rests_until[address] = now + REDIAL * attempts if may_balance else inf
 
     def rest(self, now: float) -> float:
         """Return the seconds for which an address that fails now is left alone, at most."""
@@ -87,6 +98,11 @@ class Search:
     def stagger(self) -> float:
         """The most seconds to wait for the newest attempt, before the next one begins."""
         return max(SHORTEST_STAGGER, STAGGER / max(1, len(self._open)))
+
+    @property
+    def timeout(self) -> float:
+        """The seconds that the newest attempt may take. Only a few get long, because each holds a socket."""
+        return LONGEST_ATTEMPT if len(self._open) <= LONG_ATTEMPTS else SILENCE
 
     def rotation(self, address: Endpoint) -> int:
         """Return a number that grows with each attempt, so that the hosts behind one name take turns."""

@@ -1,16 +1,17 @@
 """The stream on which a client reads the views of one server. Runs on the library's thread."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator
 from contextlib import closing, suppress
 from traceback import clear_frames
 from typing import NoReturn
 
 from rapid._base.grpc_import import grpc
 from rapid._member.runtime.clients import LONGEST_POLL, NO_QUORUM, POLL_AFTER, SILENCE
+from rapid._member.runtime.clients.search import Search
 from rapid._member.transport.grpc_options import channel_options
 from rapid._member.transport.handshake import CLOSED_UNEXPLAINED, is_closure
-from rapid._member.transport.outbound_stream import await_greeting, explain, resolve
+from rapid._member.transport.outbound_stream import await_greeting, explain, has_connected, resolve
 from rapid._member.transport.reachability import simplify
 from rapid._member.transport.streams import ENDED, FOLLOW_METHOD
 from rapid._member.transport.transport import Transport
@@ -33,20 +34,19 @@ class Unexplained(Unusable):
 
 
 class ServerStream:
-    """One attempt to follow a server.
+    """The newest attempt of a search to follow a server."""
 
-    Args:
-        rotation: Selects the address to try first, if the server's name has several.
-        may_diagnose: Returns whether a second connection may find out why the first one was closed.
-    """
-
-    def __init__(
-        self, transport: Transport, server: Endpoint, rotation: int, may_diagnose: Callable[[], bool]
-    ) -> None:
-        self._transport, self._server = transport, server
-        self._rotation, self._may_diagnose = rotation, may_diagnose
+    def __init__(self, transport: Transport, server: Endpoint, search: Search) -> None:
+        self._transport, self._server, self._search = transport, server, search
+        self._rotation, self._timeout = search.rotation(server), search.timeout
+        self._channel: grpc.aio.Channel | None = None
         self.poll_after: float | None = None
         """The seconds after which to ask again, if the server has no room to keep this stream."""
+
+    @property
+    def has_connected(self) -> bool:
+        """Whether the stream is under way, and has its connection."""
+        return has_connected(self._channel)
 
     async def read(self) -> AsyncGenerator[Message]:
         """Open the stream, and yield its messages until it fails.
@@ -55,14 +55,15 @@ class ServerStream:
         """
         transport, server, greeting = self._transport, self._server, {}
         settings, metadata = transport.settings, transport.introduction
-        addresses = await resolve(transport.resolver, server.host, SILENCE)
+        addresses = await resolve(transport.resolver, server.host, self._timeout)
         first = self._rotation % len(addresses)
         addresses = addresses[first:] + addresses[:first]
-        channel = transport.dial(server, addresses, channel_options(settings, 2 * SILENCE))
+        options = channel_options(settings, 2 * self._timeout)
+        channel = self._channel = transport.dial(server, addresses, options)
         try:
             call = channel.stream_stream(FOLLOW_METHOD)(metadata=metadata)
             with closing(FrameReader(settings.message_limit)) as reader, suppress(*ENDED):
-                greeting = dict(await await_greeting(call, SILENCE))
+                greeting = dict(await await_greeting(call, self._timeout))
                 if POLL_AFTER in greeting:
                     self.poll_after = _read_pause(greeting[POLL_AFTER])
                 while greeting:
@@ -79,7 +80,7 @@ class ServerStream:
             clear_frames(error.__traceback__)  # they refer to the call, and a cancelled task keeps them
             raise
         finally:
-            call = None  # a call keeps its connection open, even after its channel is closed
+            call = self._channel = None  # a call keeps its connection open, even after its channel is closed
             transport.spawn(channel.close())
         transport.resolver.forget(server.host)
         if code.name == NO_QUORUM:
@@ -88,7 +89,11 @@ class ServerStream:
             raise Unusable("it is starting, or its release serves no clients")
         if code is not grpc.StatusCode.UNAVAILABLE:
             raise Unusable(explain(details))
-        if not greeting and is_closure(details) and not self._may_diagnose():
+        if (
+            not greeting
+            and is_closure(details)
+            and not self._search.may_diagnose(server, transport.loop.time())
+        ):
             raise Unexplained(CLOSED_UNEXPLAINED)
         problem = None if greeting else await transport.explain_handshake(details, addresses, server.port)
         raise Unusable(problem or simplify(explain(details)))
