@@ -6,11 +6,9 @@ The schedule makes a view each second, so the servers are never idle. Linux only
 """
 
 import argparse
-import os
 import signal
 import sys
 import time
-from pathlib import Path
 from statistics import median
 
 from benchmarks.clients.site import Event, Process, Site, find_arrivals, wait
@@ -22,15 +20,11 @@ WINDOW = 10.0
 
 
 def measure_load(label: str, servers: list[Process]) -> None:
-    def read(server: Process) -> tuple[float, int]:
-        fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"), int(fields[21])
-
-    before = [read(server)[0] for server in servers]
+    before = [server.read_usage()[0] for server in servers]
     time.sleep(WINDOW)
-    after = list(map(read, servers))
+    after = [server.read_usage() for server in servers]
     cpu = [f"{(used - earlier) / WINDOW:.1%}" for earlier, (used, _) in zip(before, after, strict=True)]
-    memory = [f"{pages * os.sysconf('SC_PAGE_SIZE') / 1e6:.0f}" for _, pages in after]
+    memory = [f"{size / 1e6:.0f}" for _, size in after]
     print(f"{label}: each server's CPU {', '.join(cpu)}; RSS {', '.join(memory)} MB")
 
 

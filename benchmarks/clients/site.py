@@ -24,6 +24,16 @@ class Process(subprocess.Popen[str]):
         self.reader = threading.Thread(target=lambda: self.events.extend(map(json.loads, self.stdout or ())))
         self.reader.start()
 
+    def command(self, line: str) -> None:
+        assert self.stdin is not None
+        print(line, file=self.stdin, flush=True)
+
+    def read_usage(self) -> tuple[float, int]:
+        """Return the seconds of CPU time so far, and the bytes of resident memory. Linux only."""
+        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
+        ticks, pages = int(fields[11]) + int(fields[12]), int(fields[21])
+        return ticks / os.sysconf("SC_CLK_TCK"), pages * os.sysconf("SC_PAGE_SIZE")
+
     def find(self, event: str, since: float = 0.0) -> list[Event]:
         return [one for one in self.events.copy() if one["event"] == event and one["at"] >= since]
 
