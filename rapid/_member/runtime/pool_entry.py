@@ -3,14 +3,21 @@
 import asyncio
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from rapid.errors import StateError
 from rapid.overlay.member import Member
 from rapid.views.hashing import RingKey
 
-if TYPE_CHECKING:
-    from rapid._member.runtime.pool import BasePool
+
+class Lender[Value](Protocol):
+    """The pool, as its users see it."""
+
+    _loop: asyncio.AbstractEventLoop | None
+
+    def _acquire(self, user: Use[Value], key: RingKey | Member | None) -> Entry[Value]: ...
+
+    def _release(self, user: Use[Value], entry: Entry[Value]) -> None: ...
 
 
 class Entry[Value]:
@@ -46,7 +53,7 @@ class Use[Value]:
     _loop: asyncio.AbstractEventLoop | None = None
     _limit: asyncio.Timeout | None = None
 
-    def __init__(self, pool: BasePool[Value], key: RingKey | Member | None) -> None:
+    def __init__(self, pool: Lender[Value], key: RingKey | Member | None) -> None:
         self._pool, self._key = pool, key
 
     @property
