@@ -83,7 +83,7 @@ BY_NAME: dict[tuple[str, object], Form] = {
     ("have", int | None): Form("uint64", read=values.read_version, is_optional=True),
     ("cluster_name", str): Form("string", read=values.read_name),
     ("detail", str): Form("string", lambda text: text[: values.DETAIL_LIMIT], values.read_detail),
-    ("passed", bool | None): Form("bool"),  # codec.py sends None as a second field
+    ("applicant_passed", bool | None): Form("bool"),  # codec.py sends None as a second field
 }
 """The fields whose type does not tell their limits."""
 

@@ -24,7 +24,12 @@ class ClusterSummary(NamedTuple):
         assert message.cluster_id is not None, "the sender is a member"
         rival = message.embargo and message.embargo.rival
         return cls(
-            message.cluster_id, message.size, message.failing, message.quorum_lost, message.recent, rival
+            message.cluster_id,
+            message.size,
+            message.failing,
+            message.quorum_lost,
+            message.cluster_is_recent,
+            rival,
         )
 
     def rank(self, is_successor: bool) -> tuple[bool, bool, bool, int]:

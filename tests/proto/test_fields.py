@@ -31,7 +31,7 @@ def declared(field):
 def test_a_message_has_the_fields_and_types_of_its_definition(kind):
     defined = dict(getattr(pb, kind.__name__).DESCRIPTOR.fields_by_name)
     if kind is ProbeAck:
-        del defined["examined"]
+        del defined["applicant_examined"]
     forms = forms_of(kind)
     assert forms.keys() == defined.keys()
     for name, form in forms.items():

@@ -192,7 +192,7 @@ def position(process: Process, now: float) -> ProbeAck:
 
 def test_a_founder_says_that_its_cluster_is_recent() -> None:
     ack = position(founder(), 0.0)
-    assert ack.recent
+    assert ack.cluster_is_recent
     assert isinstance(ack.cluster_id, ClusterId)
 
 

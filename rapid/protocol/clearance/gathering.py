@@ -126,7 +126,9 @@ class Gathering:
 
     def founds_alone(self, seed: Endpoint) -> bool:
         """Return whether a seed was a member that may lack ``bootstrap_expect``, and so may found alone."""
-        return seed in self._unasked or (seed in self._answers and not self._answers[seed].elects)
+        return seed in self._unasked or (
+            seed in self._answers and not self._answers[seed].sender_elects_founder
+        )
 
     def find_missing(self, view: Configuration) -> list[Endpoint]:
         return [seed for seed in self._context.seeds if view.participant(self._resolve(seed)) is None]

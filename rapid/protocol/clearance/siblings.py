@@ -144,8 +144,10 @@ class Siblings:
         A pod that may grant leases wins, then one that may resume granting them, and then the older one.
         """
         # a pod without a witness resumes without a search, and does not say whether it can
-        has_claim = bool(record.is_rival) if ack.has_claim is None else ack.has_claim
-        return ack.cleared or (record.sibling.is_older if has_claim == self._has_claim() else has_claim)
+        has_claim = bool(record.is_rival) if ack.sender_has_claim is None else ack.sender_has_claim
+        return ack.sender_is_cleared or (
+            record.sibling.is_older if has_claim == self._has_claim() else has_claim
+        )
 
     def _has_had_time(self, record: _Record, now: float) -> bool:
         return now > record.first_asked + tolerated_delay(self._context.settings)

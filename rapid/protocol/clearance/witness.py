@@ -231,7 +231,7 @@ class Witness:
     def on_ack(self, ack: ProbeAck, now: float) -> None:
         """Handle an answer to a probe, after the cluster of its sender was ranked."""
         self._closed_since.pop(ack.sender, None)
-        if ack.cleared and ack.sender in (self._context.configuration or ()):
+        if ack.sender_is_cleared and ack.sender in (self._context.configuration or ()):
             self._voucher = ack.sender
         if (address := self._questions.pop(ack.sequence, None)) is None:
             return
@@ -242,7 +242,7 @@ class Witness:
             self._silent_since.pop(address, None)
         if ack.node_id == self._context.node_id:
             self._aliases.add(address)
-        if ack.size and ack.cluster_id is not None and ack.cleared:
+        if ack.size and ack.cluster_id is not None and ack.sender_is_cleared:
             self._vouched[ack.cluster_id] = self._asked_at
         self._seek_clearance(now)
 
@@ -397,7 +397,7 @@ class Witness:
         """Return the replicas that may work under another name. They wait for a process that was cleared."""
         name, recent = self._context.outbox.cluster_name, () if self._had_claim else self._listing.recent
         foreign = (one for one, ack in self._answers.items() if ack.cluster_name != name and one in recent)
-        return [one for one in foreign if self._answers[one].has_claim is not False]
+        return [one for one in foreign if self._answers[one].sender_has_claim is not False]
 
     def _finds_end(self, now: float) -> bool:
         context, view = self._context, self._context.configuration

@@ -108,7 +108,7 @@ class Damping:
     def on_ack(self, ack: ProbeAck) -> None:
         """Record whether an answering member has seen a bad network, and how long it waits for probes."""
         if ack.size and not ack.quorum_lost and self._context.is_known(ack.sender):
-            self._troubled[ack.sender] = ack.troubled
+            self._troubled[ack.sender] = ack.sender_network_is_troubled
             self._timeouts[ack.sender] = ack.timeout
 
     @property

@@ -111,7 +111,7 @@ class Target:
     def __init__(self, reply: JoinReply, cluster_id: ClusterId, now: float) -> None:
         self.cluster_id = cluster_id
         self.version = reply.version
-        self.recent = reply.recent
+        self.recent = reply.cluster_is_recent
         self.observers = dict.fromkeys((reply.sender, *reply.observers))
         """The members that may report this process, the relay among them."""
         self._embargo = reply.embargo

@@ -82,7 +82,7 @@ class Probation:
         """Count an answer to this round, and fetch the view of a member that has a newer one."""
         if ack.sequence not in self._asked:
             return
-        if ack.passed is not False:
+        if ack.applicant_passed is not False:
             del self._asked[ack.sequence]
         context, view = self._context, self.view
         if ack.cluster_id != view.cluster_id or (ack.quorum_lost and ack.version >= view.version):

@@ -173,7 +173,7 @@ class Leasing:
 
     def is_starved(self, ack: ProbeAck, now: float) -> bool:
         """Handle a probe answer; return whether the subject gets no lease although this member can."""
-        if ack.leaseless:
+        if ack.sender_lacks_lease:
             self._send_all(self.starvation.try_lease(self._epoch.configuration, ack.sender, now), now)
         return self.starvation.is_starved(ack, now)
 

@@ -38,7 +38,7 @@ class Starvation:
         first, last = self._spans.pop(ack.sender, (now, now))
         recently = now - EVIDENCE_LASTS * context.settings.probe_interval
         is_available = now < context.lease.until or self._granted_at > recently
-        if not (ack.leaseless and is_available):
+        if not (ack.sender_lacks_lease and is_available):
             return False
         first = first if last > recently else now
         self._spans[ack.sender] = first, now

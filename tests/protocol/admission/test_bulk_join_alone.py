@@ -351,7 +351,9 @@ def test_a_joining_seed_keeps_a_crowd_waiting_and_names_its_cluster():
     attempt, context = process.follow(), process.context
     assert not process.bulk.keep_waiting(request(90), "few", attempt)
     assert process.bulk.keep_waiting(replace(request(91), attempt=4), "many", attempt)
-    reply = JoinReply(ME, JoinStatus.WAITING, CLUSTER, 7, (), "", context.node_id, 4, recent=True, crowd=MANY)
+    reply = JoinReply(
+        ME, JoinStatus.WAITING, CLUSTER, 7, (), "", context.node_id, 4, cluster_is_recent=True, crowd=MANY
+    )
     assert process.sent(JoinReply) == [Reply("many", replace(reply, embargo=("embargo", context.now)))]
     assert not process.bulk.keep_waiting(request(92), "seed", process.follow(serves=False))
 

@@ -195,7 +195,7 @@ def test_another_cluster_name_is_rejected_before_any_other_check(
     match message:
         case Probe():
             ack = ProbeAck(at(0), node.node_id, 7, None, 0, 0, cluster_name="cache")
-            ack.has_claim = None if member else False
+            ack.sender_has_claim = None if member else False
             assert answers == [Reply("token", ack)], "who it is, and not where it stands"
         case JoinRequest():
             [answer] = answers

@@ -54,7 +54,7 @@ def test_a_joiner_learns_whether_the_cluster_is_recent() -> None:
     observer = Observer()
     observer.context.embargo.recent = True
     observer.ask()
-    assert observer.said() == [(TOKEN, observer.referral(attempt=7, recent=True))]
+    assert observer.said() == [(TOKEN, observer.referral(attempt=7, cluster_is_recent=True))]
 
 
 def test_a_seed_without_a_quorum_says_so() -> None:

@@ -138,7 +138,7 @@ def test_two_addresses_of_one_member_count_once():
 def test_each_process_at_a_seed_is_asked_once_whether_it_elects():
     me = Gatherer((1, 2, 3, 4))
     me.gathering.identify_seeds(mine := view(0, 1, 2, 3, 7))
-    assert me.answer({1: 1, 2: 9}, elects=True) == [at(1), at(2), at(3)]
+    assert me.answer({1: 1, 2: 9}, sender_elects_founder=True) == [at(1), at(2), at(3)]
     me.gathering.identify_seeds(mine)
     assert me.answer({2: 2}) == [at(2), at(3)]
     assert [me.gathering.founds_alone(at(seed)) for seed in (1, 2, 3)] == [False, True, False]
@@ -150,7 +150,7 @@ def test_many_voters_ask_no_seed_and_assume_that_it_founds_alone():
     assert me.answer({}) == []
     assert [me.gathering.founds_alone(at(seed)) for seed in (1, 2, 99)] == [True, True, False]
     me.gathering.identify_seeds(view(0, 1, 2))
-    me.answer({1: 1}, elects=True)
+    me.answer({1: 1}, sender_elects_founder=True)
     assert [me.gathering.founds_alone(at(seed)) for seed in (1, 2)] == [False, True]
 
 

@@ -149,7 +149,7 @@ def test_an_answer_counts_only_while_it_is_fresh(delay, cleared):
     me = Replica()
     me.lists(A, times=1 if cleared else INFORMED)
     me.now += delay
-    me.hears(A, cleared=cleared)
+    me.hears(A, sender_is_cleared=cleared)
     assert me.is_cleared == (delay == FRESH)
 
 
@@ -241,10 +241,10 @@ def test_only_a_census_asks_all_of_many():
 @pytest.mark.parametrize(
     ("answer", "clears"),
     [
-        ({"cleared": True}, True),
+        ({"sender_is_cleared": True}, True),
         ({}, False),
-        ({"cleared": True, "cluster_id": ELSEWHERE}, False),
-        ({"cleared": True, "size": 0}, False),
+        ({"sender_is_cleared": True, "cluster_id": ELSEWHERE}, False),
+        ({"sender_is_cleared": True, "size": 0}, False),
     ],
 )
 def test_only_a_cleared_member_of_the_same_cluster_vouches(answer, clears):
@@ -258,7 +258,7 @@ def test_only_a_cleared_member_of_the_same_cluster_vouches(answer, clears):
 def test_a_joiner_is_cleared_at_once_by_a_fresh_answer(rounds, clears):
     me = Replica(0)
     assert me.lists(A) == {A}
-    me.hears(A, cleared=True)
+    me.hears(A, sender_is_cleared=True)
     me.lists(A, times=rounds)
     me.enter(HERE, Replica().members.values())
     assert me.is_cleared == clears
@@ -279,9 +279,9 @@ def test_a_lapse_ends_the_clearance_and_is_counted():
 def test_no_answer_from_before_a_revocation_clears():
     me = Replica()
     me.lists(A, B)
-    me.hears(A, cleared=True)
+    me.hears(A, sender_is_cleared=True)
     me.witness.revoke()
-    me.hears(B, cleared=True)
+    me.hears(B, sender_is_cleared=True)
     assert not me.is_cleared
     me.lists(A, B)
     assert not me.is_cleared
@@ -530,10 +530,10 @@ def test_a_member_takes_the_census_in_place_of_an_earlier_one_that_has_just_star
 def test_a_later_member_also_asks_a_subject_that_has_answered_as_cleared():
     me = Replica(48)
     list_behind(me, [A])
-    me.witness.on_ack(ProbeAck(C, me.members[C].node_id, 1, HERE, 7, 0, 48, cleared=True), me.now)
+    me.witness.on_ack(ProbeAck(C, me.members[C].node_id, 1, HERE, 7, 0, 48, sender_is_cleared=True), me.now)
     assert not me.is_cleared, "the answer to a monitor's probe may be old"
     assert list_behind(me, [A]) == {A, C}
-    me.hears(C, size=48, cleared=True)
+    me.hears(C, size=48, sender_is_cleared=True)
     assert me.is_cleared
 
 
@@ -545,7 +545,7 @@ def test_only_early_joiners_look_for_the_first_running_replica(rank, asked):
 def test_the_first_of_many_members_vouches_for_a_later_one():
     me = Replica(48)
     list_behind(me, [A])
-    me.hears(A, size=48, cleared=True)
+    me.hears(A, size=48, sender_is_cleared=True)
     assert me.is_cleared
 
 
@@ -554,7 +554,7 @@ def test_a_census_ignores_another_name_only_at_a_replica_that_was_never_in_a_clu
     me = Replica(2)
     me.lists(A, C, times=INFORMED)
     me.hears(A)
-    me.hears(C, None, size=0, cluster_name="other", has_claim=has_claim)
+    me.hears(C, None, size=0, cluster_name="other", sender_has_claim=has_claim)
     assert me.is_cleared == is_cleared
 
 

@@ -56,14 +56,18 @@ def test_only_an_unchanged_entry_keeps_the_clearance_through_an_outage(before, a
 @pytest.mark.parametrize(
     ("sibling", "answer", "is_rival"),
     [
-        ({}, {"cleared": True}, True),
+        ({}, {"sender_is_cleared": True}, True),
         ({"is_older": True}, {}, True),
         ({}, {}, False),
-        ({}, {"cleared": True, "cluster_id": HERE}, False),
+        ({}, {"sender_is_cleared": True, "cluster_id": HERE}, False),
         ({"is_older": True}, {"size": 0}, False),
-        ({}, {"cleared": True, "cluster_name": "other"}, False),
-        ({"has_same_owner": False}, {"cleared": True}, False),
-        ({"has_same_owner": False, "cluster_name": "shop"}, {"cleared": True, "cluster_name": "shop"}, True),
+        ({}, {"sender_is_cleared": True, "cluster_name": "other"}, False),
+        ({"has_same_owner": False}, {"sender_is_cleared": True}, False),
+        (
+            {"has_same_owner": False, "cluster_name": "shop"},
+            {"sender_is_cleared": True, "cluster_name": "shop"},
+            True,
+        ),
     ],
 )
 def test_another_cluster_of_this_service_holds_the_census_back(sibling, answer, is_rival):
@@ -76,7 +80,7 @@ def test_another_cluster_of_this_service_holds_the_census_back(sibling, answer, 
 @pytest.mark.parametrize("end", ["is deleted", "refuses", "has left its cluster"])
 def test_a_rival_counts_for_a_whole_wait_after_its_end(end):
     me = beside_sibling()
-    me.hears_sibling(cleared=True)
+    me.hears_sibling(sender_is_cleared=True)
     me.lists(A, B, times=5)
     me.hears_sibling()  # it has only lapsed, and may resume
     if end == "is deleted":
@@ -120,10 +124,10 @@ def after_a_lapse(*, is_older=False):
 @pytest.mark.parametrize(
     ("answer", "is_older", "resumes"),
     [
-        ({"cleared": True, "has_claim": True}, False, False),
-        ({"has_claim": True}, True, False),
-        ({"has_claim": True}, False, True),
-        ({"has_claim": False}, True, True),
+        ({"sender_is_cleared": True, "sender_has_claim": True}, False, False),
+        ({"sender_has_claim": True}, True, False),
+        ({"sender_has_claim": True}, False, True),
+        ({"sender_has_claim": False}, True, True),
         ({}, True, True),
     ],
 )
@@ -138,8 +142,8 @@ def test_after_a_lapse_clearance_goes_first_then_a_claim_and_then_age(answer, is
 @pytest.mark.parametrize("has_claim", [False, True, None], ids=["no", "yes", "an older version"])
 def test_a_younger_rival_is_waited_for_only_while_it_has_a_claim(has_claim):
     me = beside_sibling()
-    me.hears_sibling(cleared=True, has_claim=True)
-    me.hears_sibling(has_claim=has_claim)
+    me.hears_sibling(sender_is_cleared=True, sender_has_claim=True)
+    me.hears_sibling(sender_has_claim=has_claim)
     assert not me.is_cleared_after(int(WAIT))
     assert me.is_cleared_after(2) is (has_claim is False)
 
@@ -158,7 +162,7 @@ def test_an_answer_from_before_a_lapse_does_not_count():
 
 def test_a_cleared_peer_spares_the_search_after_a_lapse():
     me = after_a_lapse()
-    me.hears(A, cleared=True)
+    me.hears(A, sender_is_cleared=True)
     assert me.is_cleared
 
 

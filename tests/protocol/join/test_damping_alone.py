@@ -33,7 +33,9 @@ def evict(damping, stay=1.0):
 
 
 def tell(damping, number, *, size=6, troubled=True, **fields):
-    damping.on_ack(ProbeAck(at(number), OTHER, 1, HERE, 1, 0, size, troubled=troubled, **fields))
+    damping.on_ack(
+        ProbeAck(at(number), OTHER, 1, HERE, 1, 0, size, sender_network_is_troubled=troubled, **fields)
+    )
 
 
 @pytest.mark.parametrize(

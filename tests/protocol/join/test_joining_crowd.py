@@ -108,7 +108,7 @@ def test_the_wait_for_a_crowd_begins_after_the_wait_for_a_seed():
 def test_it_passes_on_what_is_left_of_the_hold_of_its_cluster():
     joiner = follower()
     assert (joiner.attempt.embargo(0.0), joiner.attempt.recent) == (None, False)
-    joiner.is_referred(1.0, embargo=EmbargoNotice(3, 5.0), recent=True)
+    joiner.is_referred(1.0, embargo=EmbargoNotice(3, 5.0), cluster_is_recent=True)
     assert [joiner.attempt.embargo(now) for now in (2.5, 9.0)] == [
         EmbargoNotice(3, 3.5),
         EmbargoNotice(3, 0.0),

@@ -96,7 +96,7 @@ def test_only_failures_that_would_remove_a_member_interrupt_it(silent, obstacle)
 
 @pytest.mark.parametrize("passed", [None, True, False])
 def test_a_failed_health_check_counts_as_a_lost_probe(passed):
-    assert Applicant(detector_failures=2).run_round(passed=passed) is (passed is False)
+    assert Applicant(detector_failures=2).run_round(applicant_passed=passed) is (passed is False)
 
 
 @pytest.mark.parametrize("is_checked", [False, True])

@@ -184,7 +184,9 @@ def test_only_an_electing_voter_that_omits_itself_asks_how_the_seeds_found():
 @pytest.mark.parametrize("first", ["is silent", "survives", "refuses", "has asked"])
 def test_a_survivor_that_omits_itself_leaves_the_founding_to_a_seedless_one(elects, first):
     me = omitting(1)
-    ack = ProbeAck(at(0), NodeId.draw(Random(0)), me.probes[at(0)].sequence, HERE, 7, 0, elects=elects)
+    ack = ProbeAck(
+        at(0), NodeId.draw(Random(0)), me.probes[at(0)].sequence, HERE, 7, 0, sender_elects_founder=elects
+    )
     me.context.gathering.on_ack(ack)
     me.votes_for(2, candidate=False)
     me.founds()

@@ -20,7 +20,7 @@ def context():
 
 def judge(starvation, times, subject=1, leaseless=True):
     """Return the times at which an answer finds the subject starved."""
-    ack = ProbeAck(at(subject), ANY_NODE, 1, None, 0, 0, leaseless=leaseless)
+    ack = ProbeAck(at(subject), ANY_NODE, 1, None, 0, 0, sender_lacks_lease=leaseless)
     return [now for now in times if starvation.is_starved(ack, now)]
 
 

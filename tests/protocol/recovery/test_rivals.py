@@ -212,7 +212,7 @@ def test_a_member_moves_only_after_its_lease_has_ended_and_meanwhile_refers_join
 
 
 @pytest.mark.parametrize(
-    "fields", [{"size": 1}, {"size": 2, "recent": True}, {"size": 2, "quorum_lost": True}]
+    "fields", [{"size": 1}, {"size": 2, "cluster_is_recent": True}, {"size": 2, "quorum_lost": True}]
 )
 def test_a_cluster_that_is_alone_or_recent_is_reported_only_if_it_lasts(fields):
     process = member()
@@ -304,7 +304,7 @@ def test_a_new_lower_rival_begins_an_embargo_until_the_witness_has_cleared_this_
     process = member(1, merge=True, witness_wait=10.0)
     process.node.on_listed([at(0), PEER], 0.5, 0.5)
     question = [probe for _, probe in process.sent(Probe)][-1]
-    process.hears(ProbeAck(PEER, OTHER, question.sequence, HERE, 7, 0, 3, cleared=is_cleared), 0.5)
+    process.hears(ProbeAck(PEER, OTHER, question.sequence, HERE, 7, 0, 3, sender_is_cleared=is_cleared), 0.5)
     process.hears(ack(2), 1.0)
     assert (embargo_of(process).until > 1.0) is not is_cleared
 
@@ -525,7 +525,7 @@ def test_only_a_new_cluster_moves_to_a_mere_contact(is_recent):
 def test_after_an_absence_a_member_waits_for_the_leases_of_a_lower_rival(is_recent):
     process = member(1, 9)
     process.run_answered(SETTLED)
-    process.hears(ack(2, recent=is_recent), 3 * SETTLED)
+    process.hears(ack(2, cluster_is_recent=is_recent), 3 * SETTLED)
     assert (embargo_of(process).until == 3 * SETTLED + H) is not is_recent
 
 

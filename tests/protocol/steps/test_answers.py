@@ -124,4 +124,4 @@ def test_a_member_that_has_lapsed_answers_with_its_claim(token: str | None) -> N
     process = member(witness_wait=10.0)
     process.node._context.witness._is_cleared = True
     (ack,) = answers(process, Probe(at(5), ANY_NODE, 5, None, 0, 0), token)
-    assert (ack.cleared, ack.has_claim) == (False, True)
+    assert (ack.sender_is_cleared, ack.sender_has_claim) == (False, True)

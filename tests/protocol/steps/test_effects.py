@@ -176,7 +176,7 @@ def test_a_member_that_leaves_begins_no_merge(message: Message) -> None:
 @pytest.mark.parametrize("recent", [False, True])
 def test_a_seed_moves_to_a_cluster_that_looks_for_it_unless_that_is_recent(recent: bool) -> None:
     process = member()
-    process.hears(Probe(at(5), ANY_NODE, 1, ELSEWHERE, 8, 0, 5, recent=recent))
+    process.hears(Probe(at(5), ANY_NODE, 1, ELSEWHERE, 8, 0, 5, cluster_is_recent=recent))
     assert (process.node.joining_id is None) is recent
 
 

@@ -59,7 +59,7 @@ def test_it_asks_to_join_after_its_probation_and_tells_the_application_meanwhile
 
 
 def test_members_that_blame_the_network_end_a_probation():
-    assert run_among_members(on_probation(), 70.0, troubled=True) < 10.0
+    assert run_among_members(on_probation(), 70.0, sender_network_is_troubled=True) < 10.0
 
 
 @pytest.mark.parametrize(("quorum_lost", "period"), [(False, 90), (True, 60)])
@@ -117,8 +117,8 @@ def test_an_evicted_process_observes_no_joiner():
 
 def test_an_evicted_process_stays_out_while_its_observers_find_it_unhealthy():
     process = member()
-    process.hears(Probe(at(1), process.node.node_id, 1, HERE, 7, 0, 3, checks=True), 0.0)
+    process.hears(Probe(at(1), process.node.node_id, 1, HERE, 7, 0, 3, sender_checks_health=True), 0.0)
     decide(process, removal(view(process.node), 0), 0.0)
     process.node.drain()
-    assert run_among_members(process, 5.0, passed=False) == inf
-    assert run_among_members(process, 10.0, passed=True) < inf
+    assert run_among_members(process, 5.0, applicant_passed=False) == inf
+    assert run_among_members(process, 10.0, applicant_passed=True) < inf

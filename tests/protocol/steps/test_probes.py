@@ -57,15 +57,15 @@ def test_an_observer_probes_at_once_when_the_root_asks_for_its_report(status, fi
 
 def test_a_member_learns_which_observers_have_a_health_check():
     process = member()
-    process.hears(Probe(at(1), process.node.node_id, 1, HERE, 7, 0, 3, checks=True))
-    process.hears(Probe(at(2), ANY_NODE, 1, HERE, 7, 0, 3, checks=True))
+    process.hears(Probe(at(1), process.node.node_id, 1, HERE, 7, 0, 3, sender_checks_health=True))
+    process.hears(Probe(at(2), ANY_NODE, 1, HERE, 7, 0, 3, sender_checks_health=True))
     assert process.node.health_check_differs == (at(1),)
 
 
 @pytest.mark.parametrize("expected", [1, 2])
 def test_an_answer_says_whether_the_process_elects_a_founder(expected):
     (ack,) = answers(joining(expected=expected), Probe(at(1), ANY_NODE, 1, None, 0, 0), "a connection")
-    assert ack.elects is (expected == 2)
+    assert ack.sender_elects_founder is (expected == 2)
 
 
 # -- evicted processes
@@ -91,7 +91,7 @@ def test_an_evicted_process_learns_whether_it_passes_the_health_check(is_healthy
     (check,) = list_checks(process)
     process.node.on_health_checked(at(2), OTHER, check.sequence, is_healthy, 1.0)
     (second,) = answers(process, APPLICATION, "a connection")
-    assert (check.member, first.passed, second.passed) == (EVICTED, False, is_healthy)
+    assert (check.member, first.applicant_passed, second.applicant_passed) == (EVICTED, False, is_healthy)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_an_evicted_process_learns_whether_it_passes_the_health_check(is_healthy
 def test_nobody_else_makes_the_health_check_run(fields):
     process = after_eviction(checks=True)
     (ack,) = answers(process, replace(APPLICATION, **fields), "a connection")
-    assert (ack.passed, list_checks(process)) == (None, [])
+    assert (ack.applicant_passed, list_checks(process)) == (None, [])
 
 
 # -- other clusters
@@ -123,7 +123,16 @@ def test_a_member_outside_a_forced_cluster_probes_one_of_its_members_once(sender
 def test_a_joiner_names_the_missing_seeds_until_a_member_has_stopped_waiting():
     process, waiting = joining(1, 8, 9, expected=2), EmbargoNotice(1, 0.0, awaited_seeds=2)
     process.hears(
-        JoinReply(at(1), JoinStatus.SAFE_TO_JOIN, HERE, 6, (at(1),), attempt=1, recent=True, embargo=waiting),
+        JoinReply(
+            at(1),
+            JoinStatus.SAFE_TO_JOIN,
+            HERE,
+            6,
+            (at(1),),
+            attempt=1,
+            cluster_is_recent=True,
+            embargo=waiting,
+        ),
         0.0,
     )
     process.node.on_discovered([at(1), at(8), at(9)], 0.0)

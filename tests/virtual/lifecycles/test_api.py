@@ -294,7 +294,9 @@ def hide_claims(patch):
 
 def omit_claims(patch):
     on_ack = Siblings.on_ack
-    patch.setattr(Siblings, "on_ack", lambda self, ack, now: on_ack(self, replace(ack, has_claim=None), now))
+    patch.setattr(
+        Siblings, "on_ack", lambda self, ack, now: on_ack(self, replace(ack, sender_has_claim=None), now)
+    )
 
 
 def resume_without_a_search(patch):

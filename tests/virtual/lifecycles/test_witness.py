@@ -228,7 +228,9 @@ def skip_the_wait(patch):
 
 def trust_every_member(patch):
     on_ack = Witness.on_ack
-    patch.setattr(Witness, "on_ack", lambda self, ack, now: on_ack(self, replace(ack, cleared=True), now))
+    patch.setattr(
+        Witness, "on_ack", lambda self, ack, now: on_ack(self, replace(ack, sender_is_cleared=True), now)
+    )
 
 
 def stay_cleared(patch):
