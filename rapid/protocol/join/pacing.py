@@ -109,6 +109,11 @@ class JoinPacing:
         return bool(self._places)
 
     @property
+    def has_earlier_seeds(self) -> bool:
+        """Whether a long list has seeds before this process."""
+        return bool(self._rank)
+
+    @property
     def _turn(self) -> float:
         """The time from which this process broadcasts: one doubling of the rank adds half a timeout."""
         if not self._rank:

@@ -128,6 +128,18 @@ def test_the_second_seed_of_a_long_list_soon_takes_over_from_a_bad_first_one(fau
     start.expect_cluster(start.rest, seconds)
 
 
+@pytest.mark.parametrize("latency", [0.001, 0.03, 0.2])
+def test_a_first_seed_that_starts_while_the_second_takes_over_splits_no_votes(latency):
+    for step in range(12):
+        start = Start(8, 3, trace_limit=0)
+        start.world.link(start.first, ANY, Link(latency=Uniform(latency, latency)))
+        start.world.start(start.rest)
+        start.world.run(0.03 * step)
+        start.world.start(start.first)
+        start.expect_cluster(start.all, 2.5)
+        assert len(start.list_cluster_ids()) == 1
+
+
 @pytest.mark.parametrize("size", [LONG, pytest.param(250, marks=pytest.mark.verify)])
 @pytest.mark.parametrize("silent", [False, True], ids=["refusing", "silent"])
 def test_a_long_list_passes_over_an_outdated_first_seed_before_the_join_timeout(size, silent):
