@@ -9,6 +9,7 @@ from rapid.detection.subject_reports import ring_bits
 from rapid.protocol.admission.join_handler import JoinHandler
 from rapid.protocol.messages import (
     Admitted,
+    JoinCause,
     JoinerUnreachable,
     JoinStatus,
     ObserveRequest,
@@ -71,7 +72,7 @@ def test_a_relay_that_does_not_reach_a_joiner_tells_it() -> None:
     observer.said()
     observer.silence()
     detail = "its probes went unanswered"
-    refused = observer.refusal(JoinStatus.UNREACHABLE, detail, observers=(at(0),))
+    refused = observer.refusal(JoinStatus.UNREACHABLE, detail, observers=(at(0),), cause=JoinCause.UNANSWERED)
     assert observer.said() == [(TOKEN, refused)]
 
 
@@ -87,7 +88,7 @@ def test_a_relay_tells_a_joiner_which_observer_does_not_reach_it(reason: AlertRe
     observer.observe(relay=True)
     observer.said()
     observer.handler.on_unreached(JoinerUnreachable(at(1), JOINER.endpoint, JOINER.node_id, reason))
-    refused = observer.refusal(JoinStatus.UNREACHABLE, detail, observers=(at(1),))
+    refused = observer.refusal(JoinStatus.UNREACHABLE, detail, observers=(at(1),), cause=JoinCause.of(reason))
     assert observer.said() == [(TOKEN, refused)]
     observer.handler.on_unreached(JoinerUnreachable(at(1), JOINER.endpoint, AGAIN.node_id, reason))
     assert observer.context.outbox.drain() == [Notify(Rejected("unknown_relayed_joiner", at(1)))]
