@@ -639,3 +639,22 @@ def test_the_check_finds_a_forbidden_module_that_is_loaded(tmp_path: Path) -> No
     planted(tmp_path, overlay__bad="import asyncio.events", overlay__good="import bisect")
     assert loaded_by(["rapid.overlay.good"], tmp_path) == []
     assert loaded_by(["rapid.overlay.bad"], tmp_path) == ["asyncio"]
+
+
+def is_truth_value(node: ast.expr) -> bool:
+    match node:
+        case ast.Compare() | ast.UnaryOp(ast.Not()) | ast.Call(ast.Name("bool" | "any" | "all")):
+            return True
+    return False
+
+
+@pytest.mark.slow
+def test_no_text_is_multiplied_by_a_truth_value() -> None:
+    """A conditional expression says the same, and every reader knows it."""
+    found = []
+    for path in PACKAGE.rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_bytes())):
+            match node:
+                case ast.BinOp(ast.JoinedStr() | ast.Constant(str()), ast.Mult(), factor):
+                    found += [f"{path}:{node.lineno}"] if is_truth_value(factor) else []
+    assert found == []

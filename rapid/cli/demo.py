@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from rapid._base.listing import list_some
+from rapid._base.listing import count_of, list_some
 from rapid._member.parsing import duration
 from rapid._tools.agent.fleet import AgentProcess, Fleet, Overdue
 from rapid._tools.agent.forking import fork_server
@@ -229,7 +229,7 @@ def as_text(outcome: dict[str, Any]) -> str:
     if killed:
         lines.append(
             f"failure    {outcome['kill_to_view_seconds']:.3f} s until all {nodes - killed} survivors"
-            f" had removed the {killed} killed, in {changes} view change{'s' * (changes != 1)}"
+            f" had removed the {killed} killed, in {count_of(changes, 'view change')}"
         )
     lines += [f"PROBLEM    {problem}" for problem in outcome["problems"]]
     verdict = "all survivors have the same view" if outcome["agreed"] else "the survivors do NOT agree"

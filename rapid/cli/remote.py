@@ -127,7 +127,9 @@ class AgentClient:
             hint = (
                 "; a mounted Admin is silent while its application starts or its event loop is blocked. Ask"
                 " another replica, or run 'rapid status' on a member's own port"
-            ) * bool(self._prefix)
+                if self._prefix
+                else ""
+            )
             raise Unreachable(
                 f"timed out after {timeout:g} s waiting for the agent at {self.at}{hint}"
             ) from None

@@ -104,7 +104,9 @@ def require_numbers(
 
 def _is_text(value: str, converts: bool) -> str:
     # the comparison converts text only if all of it is a number
-    return f"typeof({value}) IN ('text', 'blob')" + f" AND CAST({value} AS NUMERIC) != {value}" * converts
+    return f"typeof({value}) IN ('text', 'blob')" + (
+        f" AND CAST({value} AS NUMERIC) != {value}" if converts else ""
+    )
 
 
 def _test_for_text(node: exp.Column) -> str | None:

@@ -66,7 +66,9 @@ async def _run(arguments: Sequence[str], seconds: float, limit: int, cwd: str | 
             raise TimeoutError(f"{arguments[0]} did not end within {seconds:g} s") from None
         raise
     if process.returncode:
-        raise OSError(f"{arguments[0]} exited with status {process.returncode}{': ' * bool(errors)}{errors}")
+        raise OSError(
+            f"{arguments[0]} exited with status {process.returncode}{': ' if errors else ''}{errors}"
+        )
     return output
 
 

@@ -163,7 +163,7 @@ class WitnessedDiscovery(Discovery):
                     resumed_at = asked_at
                 self._listed, self._lapses_at = found, asked_at + at_most(self._validity)
             elif found:
-                some = ", ".join(map(str, found[:NAMED])) + ", ..." * (len(found) > NAMED)
+                some = ", ".join(map(str, found[:NAMED])) + (", ..." if len(found) > NAMED else "")
                 self._problem = Reason(f"it lists {some}, but not this member's address {me}", Cause.WITNESS)
             is_blocked = on_list(found, asked_at, self._details._replace(search=self._search))
             self._has_answered.set()

@@ -96,7 +96,8 @@ def _describe_setup(run: Run) -> Exhibit:
         ("members in a process", sharing if layout.members_per_process > 1 else "1", "1"),
         (
             "timers",
-            "defaults, or as labelled" + f", times {layout.slow:g}, in every system" * (layout.slow != 1),
+            "defaults, or as labelled"
+            + (f", times {layout.slow:g}, in every system" if layout.slow != 1 else ""),
             "defaults",
         ),
         ("Rapid runs on", run.origin.python, "Java"),

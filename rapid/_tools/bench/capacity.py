@@ -78,7 +78,7 @@ def require_room(plan: Plan, machine: Machine) -> str:
     needs = estimate(peer, plan.nodes, plan.layout, count_victims(plan.nodes, dict(plan.options)))
     line = f"{what} needs {needs}"
     if needs.memory > machine.available:
-        remedy = "lower --nodes" + ", or raise --members-per-process" * peer.has_groups
+        remedy = "lower --nodes" + (", or raise --members-per-process" if peer.has_groups else "")
         raise RapidError(f"{line}, but {machine.available / 1e9:.2f} GB are available; {remedy}")
     if needs.most_descriptors > machine.descriptors:
         remedy = "raise it (ulimit -Hn), or change --nodes or --members-per-process"

@@ -38,4 +38,4 @@ def digest_sources(package: Path, since: float = inf) -> str:
         if not name.as_posix().startswith(("bench/", "_tools/bench/")) and file.is_file():
             digest.update(f"{name.as_posix()}\0".encode() + file.read_bytes())
             is_edited |= since < file.stat().st_mtime <= time.time()
-    return digest.hexdigest()[:12] + "+edited" * is_edited
+    return digest.hexdigest()[:12] + ("+edited" if is_edited else "")

@@ -39,13 +39,15 @@ def list_rows(runs: Iterable[Run]) -> list[Row]:
     ]
     taken = {name for part in conditions for row in part[:1] for name in row}
     # a script's measurement may have the same name as a column of conditions
-    measured = [{"measured_" * (n in taken) + n: v for n, v in _measure(run).items()} for run in runs]
+    measured = [
+        {("measured_" if n in taken else "") + n: v for n, v in _measure(run).items()} for run in runs
+    ]
     parts = zip(conditions[0], _align(measured), *conditions[1:], strict=True)
     rows = [{name: value for part in row for name, value in part.items()} for row in parts]
     has_setups = not all(run.joining.is_default for run in runs)
     for row, run in zip(rows, runs, strict=True):
         added = _list_additions(run) | (asdict(run.joining) if has_setups else {})
-        row.update({"run_" * (name in row) + name: value for name, value in added.items()})
+        row.update({("run_" if name in row else "") + name: value for name, value in added.items()})
     return rows
 
 
@@ -110,7 +112,7 @@ def _measure(run: Run) -> Row:
     """Return a run's results as export columns. In a combined experiment, each is prefixed by its part."""
     row: Row = {}
     for phase in split_sequences([run]):
-        prefix = f"{phase.experiment}_" * (run.experiment in SEQUENCES)
+        prefix = f"{phase.experiment}_" if run.experiment in SEQUENCES else ""
         for name, value in (compute_values(phase) if phase.outcome == OK else phase.measurements).items():
             row[prefix + name.removeprefix(prefix)] = value
     return row | {"others_cpu": measure_others(run)}

@@ -222,7 +222,7 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
         for name in (begin, "healed"):
             for moment in (moment for moment in run.moments if moment.name == name):
                 panel.axvline(moment.at - zero, color="0.4", linestyle=":", linewidth=1)
-        notes = ", virtual time" * run.is_simulated + ", failed" * (run.outcome != OK)
+        notes = (", virtual time" if run.is_simulated else "") + (", failed" if run.outcome != OK else "")
         panel.set_title(fill(run.describe() + notes, 32))
         panel.tick_params(labelbottom=True)
     for panel in panels[len(shown) :]:
@@ -233,10 +233,14 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
     finish(figure, f"{title}; {shown[0].nodes:,} members", {}, [(run.describe(), run) for run in shown])
     figure.supylabel("members in the view", fontsize=FONT)
     figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize=FONT)
-    notes = " A process without a view yet is at 0." * (experiment in START)
-    notes += " A system with no success shows its first failed run." * any(run.outcome != OK for run in shown)
-    notes += " Red: views of the faulty member." * (experiment in FAULTS)
-    notes += " The second dotted line marks the repair." * (begin == "struck")
+    notes = " A process without a view yet is at 0." if experiment in START else ""
+    notes += (
+        " A system with no success shows its first failed run."
+        if any(run.outcome != OK for run in shown)
+        else ""
+    )
+    notes += " Red: views of the faulty member." if experiment in FAULTS else ""
+    notes += " The second dotted line marks the repair." if begin == "struck" else ""
     return Plot(
         figure,
         f"The size of each process's view, with a dot for each new view, since the moment '{begin}';"

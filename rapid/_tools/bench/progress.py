@@ -64,7 +64,7 @@ class Progress:
     def _print(self, text: str) -> None:
         if time.monotonic() - self._last >= QUIET:
             self._last = time.monotonic()
-            show(f"{self._done + 1} of {self._runs}: " * (self._runs > 1) + text, sys.stderr)
+            show((f"{self._done + 1} of {self._runs}: " if self._runs > 1 else "") + text, sys.stderr)
 
     def end(self, line: str = "") -> None:
         """End the current run, and print the line, if any, on standard output."""

@@ -47,4 +47,4 @@ def quote(values: Published, system: str, nodes: int) -> str:
     index, size = find_counterpart(system), min(values, key=lambda size: abs(size - nodes))
     if index is None or values[size][index] == NOTHING:
         return NOTHING
-    return f"{values[size][index]} ({SYSTEMS[index]}{f', N = {size}' * (size != nodes)})"
+    return f"{values[size][index]} ({SYSTEMS[index]}{f', N = {size}' if size != nodes else ''})"

@@ -165,7 +165,7 @@ class _Figures:
 
     def show(self, plot: Plot, topic: str, kind: str = "detail") -> str:
         self._names[name := f"{topic}-{plot.name}"] += 1
-        number = f"-{self._names[name]}" * (self._names[name] > 1)
+        number = f"-{self._names[name]}" if self._names[name] > 1 else ""
         svg = plot.svg
         (self._folder / f"{name}{number}.svg").write_text(svg, encoding="utf-8")
         if self._pdf:
@@ -245,7 +245,9 @@ def _render(markdown: str) -> str:
 
     def open_cell(_: object, tokens: Sequence[Any], index: int, *__: object) -> str:
         text = tokens[index + 1].content
-        kind = " class=prose" if len(text) > _LONGEST_NUMBER else " class=number" * text[:1].isdigit()
+        kind = (
+            " class=prose" if len(text) > _LONGEST_NUMBER else (" class=number" if text[:1].isdigit() else "")
+        )
         return f"<td{kind}>"
 
     renderer = MarkdownIt().enable("table")

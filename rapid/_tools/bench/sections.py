@@ -101,15 +101,15 @@ class Cell:
     def disturbance(self) -> str:
         """A note on the runs that other programs disturbed; empty if there are none."""
         if self.disturbed == len(self.successful):
-            return "all disturbed" * bool(self.disturbed)
-        return f"{self.disturbed} disturbed, left out" * bool(self.disturbed)
+            return "all disturbed" if self.disturbed else ""
+        return f"{self.disturbed} disturbed, left out" if self.disturbed else ""
 
     @property
     def trouble(self) -> str:
         """A note on the runs that failed, were invalid, or were disturbed by other programs; or empty."""
-        failed = f"{self.failed} of {len(self.counted)} failed" * bool(self.failed)
+        failed = f"{self.failed} of {len(self.counted)} failed" if self.failed else ""
         return ", ".join(
-            filter(None, (failed, f"{self._spoiled} spoiled" * bool(self._spoiled), self.disturbance))
+            filter(None, (failed, f"{self._spoiled} spoiled" if self._spoiled else "", self.disturbance))
         )
 
     @property
@@ -189,7 +189,7 @@ class Section:
 def count_runs(cells: Sequence[Cell], count: Callable[[Cell], int]) -> str:
     """Return the number of runs of each series and size, for captions."""
     if len(counts := set(map(count, cells))) <= 1:
-        return f"{max(counts, default=0)} run{'s' * (counts != {1})} of each"
+        return f"{max(counts, default=0)} run{'s' if counts != {1} else ''} of each"
     series: dict[str, list[Cell]] = {}
     for cell in cells:
         series.setdefault(cell.name, []).append(cell)
@@ -216,7 +216,7 @@ def _make_section(conditions: Conditions, runs: Sequence[Run], distinction: str)
     series: dict[tuple[str, str], list[Run]] = {}
     for run in _unify_labels(runs):
         needs_code = conditions.code is None and not (run.origin.side and run.is_own)
-        suffix = f" ({run.origin.code})" * needs_code
+        suffix = f" ({run.origin.code})" if needs_code else ""
         series.setdefault((run.describe(with_version=True), suffix), []).append(run)
     cells = (cell for (_, end), alike in series.items() for cell in _make_cells(alike, end, distinction))
     return Section(conditions, sorted(cells, key=lambda cell: cell.nodes))

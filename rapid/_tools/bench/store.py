@@ -95,7 +95,7 @@ class Plan:
 
     @override
     def __str__(self) -> str:
-        name = " ".join(filter(None, (self.system, self.variant, f"({BEFORE})" * self.is_baseline)))
+        name = " ".join(filter(None, (self.system, self.variant, f"({BEFORE})" if self.is_baseline else "")))
         name = ", ".join([self.layout.annotate(name), *Joining.of(dict(self.options)).list_notes()])
         return f"{self.experiment} of {self.nodes} {name}, run {self.number}"
 

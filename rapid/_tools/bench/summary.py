@@ -64,9 +64,9 @@ def _without_limit(conditions: Conditions) -> Conditions:
 def _lead(ranked: Sequence[Cell], name: str, failures: Mapping[Cell, tuple[int, int]]) -> Iterator[str]:
     for cell in ranked[:2]:
         failed, runs = failures[cell]
-        limits = ", counting other limits" * (runs > len(cell.counted))
+        limits = ", counting other limits" if runs > len(cell.counted) else ""
         yield from (
-            cell.label + f" ({failed} of {runs} failed{limits})" * bool(failed),
+            cell.label + (f" ({failed} of {runs} failed{limits})" if failed else ""),
             f"over {format_number(min(cell.waits))}" if cell.waits else spread(cell.column(name)),
         )
     if len(ranked) < 2:

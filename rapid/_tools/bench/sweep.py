@@ -98,7 +98,9 @@ def require_valid(variants: Sequence[Variant], factors: Iterable[float]) -> None
         try:
             slow_settings(factor, 0, variant.changes)
         except SettingsError as problem:
-            problems.setdefault(str(variant), f"{problem}" + f" (slowed {factor:g}x)" * (factor != 1))
+            problems.setdefault(
+                str(variant), f"{problem}" + (f" (slowed {factor:g}x)" if factor != 1 else "")
+            )
     if problems:
         lines = "".join(f"\n  {label}: {problem}" for label, problem in problems.items())
         raise RapidError(

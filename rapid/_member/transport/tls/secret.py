@@ -45,7 +45,9 @@ def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
         if is_reference(secret.decode("latin-1")):
             raise TLSError(field, f"{which} is a path or an unresolved reference, not a secret; {ADVICE}")
         if weakness := find_weakness(secret) or find_pattern(secret):
-            separators = " (commas, spaces and line breaks separate secrets)" * (len(secrets) > len(values))
+            separators = (
+                " (commas, spaces and line breaks separate secrets)" if len(secrets) > len(values) else ""
+            )
             raise TLSError(field, f"{which} is too weak{separators}: {weakness}; {ADVICE}")
     secrets = list(dict.fromkeys(secrets))
     if len(secrets) > SECRETS_LIMIT:
@@ -152,7 +154,7 @@ def _split(field: str, value: object) -> list[bytes]:
     if not words and len(tokens := trim(value).split()) == 1 and (password := _read_password(tokens[0])):
         words = [password]
     if not words:
-        comment = " (# begins a comment)" * ("#" in value)
+        comment = " (# begins a comment)" if "#" in value else ""
         raise TLSError(field, f"the secret is empty{comment}; {ADVICE}")
     if any(word.upper().startswith(f"{VARIABLE}=") for word in words):
         raise TLSError(field, f"expected only the secret, without '{VARIABLE}=' before it")

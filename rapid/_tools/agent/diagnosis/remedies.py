@@ -51,13 +51,16 @@ def advise_restart(members: Sequence[Report], seed: str) -> str:
     """
     has_files = any(report["durable"] for report in members)
     if len(members) == 1:
-        steps = f"stop {name_some(members)}{', delete its state file,' * has_files} and start it"
+        delete = ", delete its state file," if has_files else ""
+        steps = f"stop {name_some(members)}{delete} and start it"
     else:
-        steps = f"stop all of {name_some(members)}{', delete their state files,' * has_files} and start them"
+        delete = ", delete their state files," if has_files else ""
+        steps = f"stop all of {name_some(members)}{delete} and start them"
     return f"{steps} again with {seed} as the only seed"
 
 
 def advise_lookup(report: Report) -> str:
     """Return advice to prepend to a remedy if the member's seed look-up fails; otherwise an empty string."""
-    fails = has_cause(report, Cause.LOOKUP)
-    return "A look-up of its seeds fails, so first check its name servers or its seed provider. " * fails
+    if not has_cause(report, Cause.LOOKUP):
+        return ""
+    return "A look-up of its seeds fails, so first check its name servers or its seed provider. "

@@ -114,7 +114,7 @@ def find_stuck_locks(facts: Facts, stuck_after: float) -> Iterator[Finding]:
             _Claim(report["endpoint"], lock)
         )
     for (_, block, name), (holders, waiters) in locks.items():
-        text = f"The lock {name!r}" + f" of the context {block!r}" * bool(block)
+        text = f"The lock {name!r}" + (f" of the context {block!r}" if block else "")
         text += f" is held by {_list_claims(holders)}" if holders else " has no known holder"
         text += f"; waiting: {_list_claims(waiters)}." if waiters else "."
         is_full = bool(waiters) and len(holders) >= waiters[0].lock["limit"]

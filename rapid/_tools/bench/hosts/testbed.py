@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 
+from rapid._base.listing import count_of
 from rapid._tools.bench.deployment import HostError
 from rapid._tools.bench.hosts.bundle import PLACEHOLDER, Bundle, pack
 from rapid._tools.bench.hosts.connections import Connections
@@ -203,7 +204,7 @@ def _unpack_logs(file: Path, into: Path, host: str) -> None:
 
 
 def _count(hosts: Sequence[object]) -> str:
-    return f"{len(hosts)} host{'s' * (len(hosts) != 1)}"
+    return count_of(len(hosts), "host")
 
 
 def _announce(step: str) -> None:
