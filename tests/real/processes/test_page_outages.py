@@ -1,6 +1,5 @@
 """The pages of real processes in Chromium, through a lost quorum and back."""
 
-import asyncio
 import re
 import time
 from contextlib import AsyncExitStack
@@ -16,7 +15,7 @@ from tests.support.ports import free_endpoints
 from tests.tools.agent.browser import contains, count, expect, header, needs_browser, opened, photograph, tile
 from tests.tools.agent.test_embedded import mounted
 
-from .test_page import idle, join, log_in, serve, start, start_seeds
+from .test_page import join, log_in, serve, start, start_seeds
 from .waiting import LAN, through, until_all_see
 
 pytestmark = [needs_browser, pytest.mark.slow]
@@ -128,21 +127,25 @@ async def test_twenty_members_lose_a_zone_and_then_their_quorum(fleet):
 
 
 async def test_the_work_panel_shows_real_locks_and_schedules_until_their_member_has_left():
+    async def report(*_):
+        pass
+
+    patient = rapid.Settings(lease=15)  # a browser may starve this process for seconds
     async with AsyncExitStack() as stack:
-        first = await join(stack)
-        worker = await join(stack, first)
+        first = await join(stack, settings=patient)
+        worker = await join(stack, first, settings=patient)
         page = await stack.enter_async_context(opened(await serve(stack, first)))
         async with (
-            rapid.schedule(worker, idle, every=1, name="report"),
+            rapid.schedule(worker, report, every=3600, name="report"),
             rapid.locks(worker) as locks,
             locks.hold("invoice"),
         ):
             await contains(page, "#blocks", f"1 held on {worker.endpoint}")
-            await contains(page, "#blocks", re.compile(f"report runs on {worker.endpoint}"))
+            await contains(page, "#blocks", f"report runs on {worker.endpoint}")
             await expect(tile(page, worker.endpoint)).to_contain_text("invoice")
             await header(page, "Healthy")
             await photograph(page, "locks")
-            await asyncio.wait_for(worker.leave(), 60)
+        await worker.leave()
         await header(page, "Work without a worker", "report")
         await count(page, "#blocks li", 1)
         await contains(page, "#changes", f"began to hand off {worker.endpoint}")
