@@ -29,7 +29,8 @@ from .servers import Servers, until
 pytestmark = [pytest.mark.web, pytest.mark.linux]
 
 GUNICORN = {
-    "gunicorn-asgi": "gunicorn --bind={host}:{port} --worker-class=asgi",
+    # by default it closes an idle connection after 2 s, just as httpx may reuse it
+    "gunicorn-asgi": "gunicorn --bind={host}:{port} --keep-alive=30 --worker-class=asgi",
     "gunicorn-uvicorn": "gunicorn --bind={host}:{port} --worker-class=uvicorn_worker.UvicornWorker",
 }
 SERVERS = GUNICORN | {"uvicorn": "uvicorn --host={host} --port={port} --no-access-log"}
