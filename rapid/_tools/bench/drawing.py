@@ -4,7 +4,7 @@ import io
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from textwrap import fill
-from typing import Any, NamedTuple
+from typing import Any
 
 lazy from matplotlib import rc_context
 lazy from matplotlib.figure import Figure
@@ -21,12 +21,12 @@ _LETTER, _LINE = 0.105, 0.24
 _DPI = 150
 
 
-class Plot(NamedTuple):
+class Plot:
     """A figure, its caption, and a name for its file."""
 
-    figure: Figure
-    caption: str
-    name: str
+    # the fields of a named tuple or a dataclass would import matplotlib, which is an extra
+    def __init__(self, figure: Figure, caption: str, name: str) -> None:
+        self.figure, self.caption, self.name = figure, caption, name
 
     @property
     def svg(self) -> str:

@@ -14,6 +14,7 @@ from rapid._tools.bench.runs import load
 from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import FAILED, OK, Plan, Store
 from rapid._tools.bench.tables import find_title
+from tests.support.processes import run_python
 
 from .fakes import ORIGIN, SETTLE, crash_of_four, moment, process
 
@@ -177,3 +178,7 @@ def test_no_labels_overlap(store, monkeypatch, sizes, first, last):
     pairs = [pair for row in labels for pair in combinations([one for one in row if one.get_text()], 2)]
     assert pairs
     assert not [(a, b) for a, b in pairs if a.get_window_extent().padded(1).overlaps(b.get_window_extent())]
+
+
+def test_the_command_loads_without_matplotlib():
+    run_python("-c", "import sys; sys.modules['matplotlib'] = None; import rapid.cli.bench", check=True)
