@@ -16,6 +16,7 @@ INTERNAL = {
             "admin_token",
             "channel_queues",
             "grpc_calls",
+            "lifespan_members",
             "metrics",
             "services",
             "standing",

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from weakref import WeakSet
 
+from rapid._member.runtime.services import services_of
 from rapid.cluster import Cluster
 
 _members: WeakSet[Cluster] = WeakSet()
@@ -20,5 +21,5 @@ def follow_members(follow: Callable[[Cluster], object]) -> None:
     """Call a function with each member of this process's lifespans. It may get a member more than once."""
     _followers.add(follow)
     for cluster in tuple(_members):
-        if cluster._services.is_mine:
+        if services_of(cluster).is_mine:
             follow(cluster)

@@ -28,7 +28,10 @@ def refuses(call: Callable[[], object], error: type[rapid.RapidError], message: 
 @pytest.mark.parametrize("address", ["", "cache", 7400, None, ("cache",), ("cache", "7400"), b"cache:7400"])
 def test_an_address_that_is_not_valid_is_refused_by_all_that_take_one(address: Any) -> None:
     message = f"invalid address {address!r}: expected HOST:PORT"
-    refuses(lambda: rapid.Cluster(address), rapid.EndpointError, message)
+    if address is None:  # only a client may omit it
+        refuses(rapid.Cluster, rapid.SettingsError, "listen: missing")
+    else:
+        refuses(lambda: rapid.Cluster(address), rapid.EndpointError, message)
     refuses(lambda: rapid.Cluster(LISTEN, seeds=[address]), rapid.EndpointError, message)
     refuses(lambda: VIEW.member(address), rapid.EndpointError, message)
 

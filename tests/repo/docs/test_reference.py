@@ -22,7 +22,7 @@ def test_a_page_of_the_reference_is_current(name: str) -> None:
 
 def test_the_reference_has_no_unknown_page() -> None:
     committed = {page.relative_to(pages.REFERENCE).as_posix() for page in pages.REFERENCE.rglob("*.md")}
-    written = {"compatibility.md", "formats.md", "placement.md", "torchrun.md"}
+    written = {"compatibility.md", "formats.md", "placement.md", "stops.md", "torchrun.md"}
     assert committed - written == set(pages.PAGES)
 
 
