@@ -108,7 +108,9 @@ class Branch:
         """Answer the parent at the decision, if it has no answer yet. Return the wait for the children."""
         if not self._has_answered:
             self._answer()
-        unheard = list(filter(self.awaits, self.children))
+        # a leaver has just been heard from, and the next view refuses its late answer
+        leavers = {removal.endpoint for removal in cut.removed}
+        unheard = [child for child in self.children if self.awaits(child) and child not in leavers]
         if not unheard:
             return None
         context = self._context

@@ -84,6 +84,15 @@ def test_each_member_sends_few_messages_and_hears_the_decision_once(size):
         assert sent[Decided] <= size, change
 
 
+def test_leavers_pass_the_decision_on_and_nobody_sends_it_past_them():
+    world = start(30)
+    sent, leavers = count_messages(world), world.newest.voters[10:]
+    world.leave(leavers)
+    world.run(1.0)
+    assert world.agreed()
+    assert sent[Decided] <= 29 + len(leavers)
+
+
 @pytest.mark.parametrize("size", [5, 10, 20, pytest.param(30, marks=SLOW)])
 def test_no_silent_member_below_the_root_holds_up_an_update(size):
     world = start(size, detector_window=100, detector_failures=100)

@@ -133,7 +133,7 @@ def keeps_its_quorum(dead, leaving):
     world = leave_after_failures(
         dead, leaving, Settings(detector_window=100, detector_failures=100, leave_timeout=60)
     )
-    return not world.run_until(lambda: not world.has_quorum(world.newest), 10.0)
+    return not world.run_until(lambda: not world.has_quorum(world.newest), 20.0)
 
 
 @pytest.mark.parametrize(("dead", "leaving"), [(11, 25), pytest.param(22, 2, marks=SLOW)])
