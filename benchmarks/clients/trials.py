@@ -67,8 +67,10 @@ class Deployment:
         return max(views, key=lambda view: (view["version"], -view["at"]))
 
     def settle(self, size: int) -> None:
-        """Wait until the view has this size, and neither it nor the shards have changed for 3 s."""
+        """Wait until the view has this size, all shards run, and neither has changed for 3 s."""
         wait(lambda: all(server.find("view") for server in self.servers) and self.view["size"] == size)
+        # a new cluster starts its shards only after a grace period
+        wait(lambda: len({event["shard"] for server in self.servers for event in server.find("shard")}) == 12)
 
         def is_quiet() -> bool:
             since = time.monotonic() - 3
