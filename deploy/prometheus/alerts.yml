@@ -3,7 +3,7 @@ groups:
   - name: rapid
     rules:
       - alert: RapidQuorumLost
-        expr: rapid_state{state="quorum_lost"} == 1
+        expr: rapid_state{state=~"quorum_lost|disconnected"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:

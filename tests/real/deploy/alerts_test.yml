@@ -9,10 +9,15 @@ tests:
       - {series: 'rapid_state{job="j", instance="a", state="quorum_lost"}', values: "0 1x10"}
       - {series: 'rapid_state{job="j", instance="b", state="quorum_lost"}', values: "0 0 0 0 1 0x6"}
       - {series: 'rapid_state{job="j", instance="c", state="healthy"}', values: "1x11"}
+      - {series: 'rapid_state{job="j", instance="d", state="disconnected"}', values: "0 1x10"}
     alert_rule_test:
       - alertname: RapidQuorumLost
         eval_time: 2m
         exp_alerts:
+          - exp_labels: {severity: critical, job: j, instance: d, state: disconnected}
+            exp_annotations:
+              summary: d reaches no majority of the voters
+              description: Its view cannot change and its exclusive work has stopped. Start the missing voters, or repair the network.
           - exp_labels: {severity: critical, job: j, instance: a, state: quorum_lost}
             exp_annotations:
               summary: a reaches no majority of the voters
