@@ -169,7 +169,7 @@ async def test_the_history_says_what_an_update_or_an_event_was():
     for metadata in ({"rapid.sender": "sick", **paused}, {}, paused, {"role": "web", **paused}):
         stub.change(updated=[member(1, metadata=metadata)])
     stub.record.changed(OtherClusterFound(at(9), "ab" * 16, 4, False))
-    rejoined = [member(0, life=1), *stub.record.view.members[1:]]
+    rejoined = [member(0, life=1), stub.record.view.member(at(1)), member(2)]
     stub.record.changed(ViewGap(view_of(Configuration.of(CLUSTER, 8, rejoined, 10)), 2))
     async with shown(stub) as page:
         await expect(page.locator("#changes ul b")).to_have_text(

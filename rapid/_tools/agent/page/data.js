@@ -110,7 +110,7 @@ function recentlyFailed() {
 function condition(member) {
   const report = reports.get(member.node_id);
   if (member.removed) return ["failed", `removed ${member.removed}`, ""];
-  const reason = verdict.suspects[member.node_id];
+  const reason = verdict?.suspects[member.node_id];
   // from here, a member that is cut off looks like one that has lost power, and one that has moved on like a new process
   if (reason === "replaced") return ["unreachable", "restarted or moved", `: ${REASONS.replaced}`];
   if (reason === null || reason === "silent") return ["unreachable", "unreachable", ": it has failed, or is cut off from this side"];
@@ -118,7 +118,7 @@ function condition(member) {
   if (report?.alerts.some(alert => alert.status === "leaving")) return ["reported", "leaving", ""];
   if (report) return ["reported", "reported", ` by ${reportedBy(report)}`];
   if (member.sick) return ["sick", "sick", `: ${isolated(member.sick)}`];
-  if (!verdict.voter && member.endpoint !== view.endpoint) return ["unknown", "state unknown", ": no voter says whether it runs"];
+  if (verdict?.voter === null && member.endpoint !== view.endpoint) return ["unknown", "state unknown", ": no voter says whether it runs"];
   return ["", "in the view", hearsAll() ? ": no observer reports it" : ""];
 }
 

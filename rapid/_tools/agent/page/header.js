@@ -32,7 +32,7 @@ function drawHeader() {
   const isOld = !isCurrent() || ["closed", "evicted", "no_view"].includes(verdict?.code);  // such a member keeps its last view
   put("state", title);
   drawAdvice(advice);
-  put("summary", !isOld && size() ? summary() : "");
+  put("summary", hasData && !isOld && size() ? summary() : "");
   byId("health").dataset.kind = level;
   put("version", String(view.version ?? "–"));
   put("size", String(size() || "–"));
