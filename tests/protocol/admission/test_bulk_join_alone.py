@@ -433,7 +433,7 @@ def test_unsent_reports_of_joiners_move_to_a_crowd(crowd):
         (2, [0, 1], [], 1.02),
         (2, [], [1], 1.3),
         (1, [0], [0], 1.02),
-        (1, [0], [1], 2.5),
+        (1, [0], [1], 2.52),  # a retry, and then a referral
         (2, [0], [1], 1.3),
         (1, [], [1], 1.3),
     ],
