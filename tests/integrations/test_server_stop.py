@@ -12,6 +12,7 @@ from fastapi import FastAPI, Request
 import rapid.testing
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.integrations.fastapi import KEY, CurrentCluster, CurrentShard, lifespan
+from rapid.overlay.member import METADATA_LIMIT
 
 KEYS = range(16)
 FOR_EVER = 3600
@@ -138,6 +139,37 @@ async def test_requests_without_a_shard_finish_and_can_lock(network, stopping):
     await network.stop(*servers[:stopping])
     assert [(await request).status_code for request in requests] == [200] * 3
     assert network.now - began < 28
+
+
+@pytest.mark.parametrize("durable", [False, True])
+@pytest.mark.parametrize("stopping", [1, 2])
+@pytest.mark.parametrize("create_lifespan", [use_lifespan, write_lifespan])
+@rapid.testing.virtual
+async def test_pools_skip_a_replica_that_a_stream_keeps_alive(network, create_lifespan, stopping, durable):
+    servers, counts = await start(
+        network, 3, partial(create_app, create_lifespan=create_lifespan), durable=durable
+    )
+    client = await network.add(client=True, seeds=[server.endpoint for server in servers])
+    async with client.pool(lambda member: member.endpoint) as pool:
+        requests = [await begin(server, "/wait", seconds=8) for server in servers[:stopping]]
+        stop = asyncio.create_task(network.stop(*servers[:stopping]))
+        await asyncio.sleep(3)
+        assert client.view.size == 3
+        assert {member.endpoint for member in pool} == {server.endpoint for server in servers[stopping:]}
+        await stop
+        assert [(await request).status_code for request in requests] == [200] * stopping
+        for server in servers[:stopping]:
+            await network.restart(server)
+        await network.until(lambda: len(pool) == 3)
+    await counts.add(servers[-1])
+
+
+@rapid.testing.virtual
+async def test_metadata_without_room_for_the_mark_cost_no_state(network):
+    servers, counts = await start(network, metadata={"note": "x" * (METADATA_LIMIT - 4)})
+    await stop_with_streams(network, *servers[:2])
+    await counts.add(servers[-1])
+    assert "rings cannot skip this stopping member" in [logged.event for logged in network.events]
 
 
 @rapid.testing.virtual

@@ -3,6 +3,7 @@
 A server ends the application's lifespan only after its last request, and an open stream outlasts any
 supervisor's patience. So the member does not wait for the lifespan: it gives up whatever a kill would cost
 the others. It stays in the cluster, because the last requests may still forward, call and lock through it.
+Its port is closed, so it takes the mark of a sick member, which rings and pools of every release skip.
 """
 
 import asyncio
@@ -16,7 +17,8 @@ from rapid._member.process.servers import find_gunicorn_worker, is_listening, ob
 from rapid._member.runtime.services.stop import Stop
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
 from rapid.errors import StateError
-from rapid.views.view import ViewChange, ViewGap
+from rapid.overlay.member import NodeId
+from rapid.views.view import View, ViewChange, ViewGap
 lazy from rapid._member.runtime.feed import Feed
 lazy from rapid._member.runtime.member_run import MemberRun
 lazy from rapid._member.runtime.services import Services
@@ -24,6 +26,7 @@ lazy from rapid._member.runtime.services import Services
 SERVERS_SHARE = 0.25
 """The fraction of ``stop_timeout`` for which the work stays. If all replicas stop together, the requests that
 they have just accepted still find an owner."""
+STOPPING = "its server is stopping"
 POLL = 0.5
 """Seconds between the checks of whether a gunicorn worker still listens."""
 
@@ -37,6 +40,8 @@ class ServerStop:
         self._loop = asyncio.get_running_loop()
         self._context = copy_context()  # a signal may interrupt code that runs under a lease
         self._asked = asyncio.Event()
+        self._asked_among: set[NodeId] = set()
+        self._may_withdraw, self._is_withdrawn = True, False
         self._cleanup = ExitStack()
         self._cleanup.enter_context(observe_stop_signals(self._ask))
         self._cleanup.callback(create_held_task(self._step_down()).cancel)
@@ -69,17 +74,30 @@ class ServerStop:
             # the last requests may need a lock, also if no other member stays to grant it
             if block.offer is not None and not block.offer.name.startswith(LOCKS_PREFIX):
                 block.retire()
-        if not self._is_durable:  # the state file would keep the update for the next process
-            with suppress(StateError):  # the member has failed, and has logged why
-                await self._give_up_vote()
-
-    async def _give_up_vote(self) -> None:
-        """Ask to become a non-voter, and again after each join or removal, since the last voter must stay."""
-        asked_among = None
-        with closing(self._services.changes()) as changes:
+        # on a StateError, the member has failed, and has logged why
+        with suppress(StateError), closing(self._services.changes()) as changes:
             async for change in changes:
-                if isinstance(change, ViewChange | ViewGap) and not self._feed.departs:
-                    members = {member.node_id for member in change.view.members}
-                    if members != asked_among:
-                        asked_among = members
-                        self._run.update(None, False, {})  # refused if the member is alone
+                if isinstance(change, ViewChange | ViewGap):
+                    self._follow(change.view)
+
+    def _follow(self, view: View) -> None:
+        """Give up the vote and the place in the rings, and try again after each join or removal.
+
+        The last voter must stay, and so must the last member that can grant a lock.
+        """
+        if (members := {member.node_id for member in view.members}) != self._asked_among:
+            self._asked_among, self._may_withdraw = members, True
+            if not self._is_durable:  # the state file would keep the update for the next process
+                self._run.update(None, False, {})  # refused if the member is alone, or is leaving
+        is_needed = self._is_last_grantor(view)
+        if is_needed and self._is_withdrawn:  # all have withdrawn together, and would otherwise do so again
+            self._may_withdraw = False
+        if (withdraws := self._may_withdraw and not is_needed) != self._is_withdrawn:
+            self._is_withdrawn = withdraws
+            self._run.withdraw(STOPPING if withdraws else None)
+
+    def _is_last_grantor(self, view: View) -> bool:
+        me = self._services.endpoint
+        offers = (block.offer for block in self._run.lease.blocks if block.offer is not None)
+        names = (offer.name for offer in offers if offer.name.startswith(LOCKS_PREFIX))
+        return any(set(view.offering("singleton", name).endpoints) <= {me} for name in names)
