@@ -106,7 +106,8 @@ class SmallTree(Convergecast):
     def _report_flood(self, reason: str) -> None:
         """Count only a stall, since a full mesh floods at every failure."""
         if reason == "stall":
-            self._context.stats.update(("gossip_floods", "flood_causes:stall"))
+            self._context.stats["gossip_floods"] += 1
+            self._context.stats["flood_causes:stall"] += 1
 
     def _schedule_sign_of_life(self, now: float) -> None:
         is_silent = self.follows or self._proposed is not None

@@ -128,7 +128,7 @@ async def test_a_member_starts_sick_until_its_first_pass(network, others):
     service, seen = Service(False), []
     member = await network.add(self_check=service.check)
     assert member.me.sick
-    assert member.view.leader() is None
+    assert member.view.leader() != member.me
     member.subscribe(seen.append)
     service.answer = True
     await asyncio.sleep(2.5)

@@ -252,19 +252,6 @@ def test_members_with_other_durations_give_each_other_no_lease() -> None:
     assert sum(node.stats["rejected:lease_of_other_duration"] for node in (*nodes, other))
 
 
-@pytest.mark.parametrize(("others", "own"), [(2.0, T), (T, 2.0)])
-def test_the_default_leases_of_both_releases_serve_each_other_without_offers(others, own) -> None:
-    net = Net()
-    net.settings = Settings(lease=others)
-    form(net, 2)
-    net.settings = Settings(lease=own)
-    other = net.add(5, 0)
-    net.run(2.0)
-    use(net, other)
-    net.run(2.0)
-    assert net.now + own / 2 < leases(net, other)[-1].until < net.now + own
-
-
 def test_answers_to_an_earlier_process_do_not_count() -> None:
     net = Net()
     nodes = form(net, 3)

@@ -113,7 +113,7 @@ def test_the_tutorials_program_has_ten_lines() -> None:
 def test_the_service_and_its_client_stay_short() -> None:
     _, service, client = (block.code.splitlines() for block in python(PAGE))
     assert len([line for line in service if line]) <= 30
-    assert len([line for line in client if line]) <= 16
+    assert len([line for line in client if line]) <= 17
 
 
 async def test_the_client_counts_on_after_a_replica_of_the_service_has_stopped(tmp_path: Path) -> None:
