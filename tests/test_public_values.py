@@ -56,6 +56,8 @@ def values(tmp_path_factory):
         rapid.PhiAccrualDetector(9.5, 77, 0.7, 1.7),
         rapid.QuorumLost(7),
         rapid.QuorumRestored(8),
+        rapid.Disconnected(8, "why"),
+        rapid.Reconnected(8),
         rapid.RejoinDelayed(2.5, "why", 3, 4.5),
         rapid.RejoinFailed("why"),
         rapid.RingChange(view, view.ring(replicas=2), view.ring(), ("a",), ("b",), frozendict(b=(member,))),

@@ -117,6 +117,8 @@ def collect_values():
         "Evicted": (cluster_id, 7, True),
         "QuorumLost": (7,),
         "QuorumRestored": (8,),
+        "Disconnected": (8, "why"),
+        "Reconnected": (8,),
         "VotersDropped": (cluster_id, (endpoint,)),
         "RejoinDelayed": (2.5, "no seed answers"),
         "RejoinFailed": ("no seed answers",),
