@@ -34,7 +34,7 @@ SECRETS = ("secret", "secret_file")
 class Overrides(TypedDict, total=False):
     """The arguments of :class:`rapid.Cluster`."""
 
-    listen: str | Endpoint
+    listen: str | Endpoint | None
     seeds: Iterable[str | Endpoint] | SeedProvider
     metadata: Mapping[str, str] | None
     votes: bool

@@ -7,7 +7,6 @@ from typing import Any
 
 from rapid._member.parsing import normalize_address
 from rapid._member.process.clock import clock
-from rapid._member.runtime.member_report import RECENT
 from rapid._tools.agent.metadata import without_marks
 from rapid._tools.agent.reports import Report, as_alert, as_report
 from rapid._tools.agent.work_survey import Workers
@@ -19,6 +18,7 @@ from rapid.protocol.lease.offers import is_idle
 from rapid.views.removals import Removed
 from rapid.views.status import MemberState
 from rapid.views.view import Change, View, ViewChange, ViewGap
+lazy from rapid._member.runtime.member_report import RECENT
 
 VIEWS = 512
 """The number of changes to keep."""
