@@ -28,6 +28,7 @@ NEEDS = {
     "grpc_calls": set[str](),
     "grpc_channel": set[str](),
     "health": set[str](),
+    "lifespan_members": set[str](),
     "metrics": set[str](),
     "services": set[str](),
     "startup": set[str](),

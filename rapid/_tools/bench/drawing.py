@@ -62,8 +62,9 @@ def finish(figure: Figure, title: str, legend: Mapping[str, Any], shown: Iterabl
     if legend:
         labels = [fill(label, letters - 6) for label in legend]
         columns = max(1, min(len(labels), letters // (max(map(len, legend)) + 7)))
-        place = "outside lower center"
-        figure.legend(legend.values(), labels, loc=place, ncols=columns, fontsize=FONT, frameon=False)
+        figure.legend(
+            legend.values(), labels, loc="outside lower center", ncols=columns, fontsize=FONT, frameon=False
+        )
         lines += -(-sum(len(label.splitlines()) for label in labels) // columns)
     figure.set_size_inches(width, height + _LINE * lines)
 
