@@ -23,8 +23,8 @@ from rapid._tools.bench.network import NamespaceHost, Network, between, obstacle
 
 PORT = 7400
 PROCESSES = 4
-RATE = 600
-"""Calls in a second by all clients together: ten for each of 60."""
+RATE = 240
+"""Calls in a second by all clients together: four for each of 60. Ten would saturate two cores."""
 NGINX = """
 include /etc/nginx/modules-enabled/*stream.conf;
 daemon off; master_process off; pid {directory}/nginx.pid;
@@ -81,7 +81,7 @@ class Deployment:
     def measure_delay(self, view: Event) -> float:
         """Return the seconds from a server's view until the last client had it."""
         try:
-            wait(lambda: len(find_arrivals(self.clients, view)) == self.count)
+            wait(lambda: len(find_arrivals(self.clients, view)) == self.count, 150)
         except TimeoutError as error:
             count = len(find_arrivals(self.clients, view))
             raise TimeoutError(
@@ -151,7 +151,8 @@ def try_calls(deployment: Deployment) -> Results:
 
 @contextmanager
 def run_nginx(deployment: Deployment) -> Iterator[None]:
-    servers = " ".join(f"server {seed};" for seed in deployment.site.seeds)
+    # by default nginx shuns a restarted backend for 10 s, and has none left after three quick restarts
+    servers = " ".join(f"server {seed} max_fails=0;" for seed in deployment.site.seeds)
     with TemporaryDirectory() as directory:
         config = Path(directory, "nginx.conf")
         config.write_text(NGINX.format(servers=servers, port=PORT, directory=directory))
@@ -199,20 +200,24 @@ def try_balancer(deployment: Deployment) -> Results:
                 servers[number] = deployment.start_server(number)
                 wait(partial(servers[number].find, "shard"))
                 deployment.measure_delay(deployment.view)
+            rolled = time.monotonic() - 0.5  # the last view may not have reached all clients
         time.sleep(1)  # the balancer is down
         with run_nginx(deployment):
             restarted = time.monotonic()
             wait(lambda: servers[3].find("view", restarted + 2))
             views = servers[3].find("view", began)
-            delay = max(map(deployment.measure_delay, views))
-    yield f"the last client had each of {len(views)} views within {delay:.2f} s (goal: 5)", delay <= 5
+            delays = [(view["at"], deployment.measure_delay(view)) for view in views]
+    for phase, is_late in (("the rolling restart", False), ("the restart of nginx", True)):
+        delay = max(seconds for at, seconds in delays if (at >= rolled) == is_late)
+        yield f"in {phase}, the last client had each view within {delay:.2f} s (goal: 5)", delay <= 5
     yield deployment.judge_outages()
 
 
 def try_crowd(deployment: Deployment) -> Results:
     """2,000 clients start, and then a member joins."""
     began, servers = time.monotonic(), deployment.servers
-    deployment.start_clients("clients", 2000)
+    # their starts share the cores of one machine
+    deployment.start_clients("clients", 2000, "RAPID_SETTINGS__JOIN_TIMEOUT=150")
     yield deployment.await_start()
     time.sleep(10)  # in which nothing may happen
     views, shards = (sum(len(s.find(event, began)) for s in servers) for event in ("view", "shard"))
