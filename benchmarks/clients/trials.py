@@ -24,7 +24,7 @@ from rapid._tools.bench.network import NamespaceHost, Network, between, obstacle
 PORT = 7400
 PROCESSES = 4
 RATE = 240
-"""Calls in a second by all clients together: four for each of 60. Ten would saturate two cores."""
+"""Calls in a second by all clients together: four for each of 60. At ten, servers need a whole core."""
 NGINX = """
 include /etc/nginx/modules-enabled/*stream.conf;
 daemon off; master_process off; pid {directory}/nginx.pid;
