@@ -12,7 +12,7 @@ from rapid._features.messaging.peer import CONFIRMED, UNCONFIRMED
 from rapid._member.runtime.services import Services, services_of
 from rapid._member.runtime.services.setup import DirectoryReader, Setup
 from rapid.errors import BindError, StateError, WaitTimeout
-from rapid.overlay.member import SENDER_KEY
+from rapid.overlay.member import SKIPPED_KEY
 
 CONFIRM_TIMEOUT = 2.0
 """Seconds that a send waits for the listeners to confirm the message."""
@@ -249,7 +249,7 @@ class TopicMember:
         options = like.sender_options(has_joined=lambda: sender.status.view is not None)
         # the listeners must call `missed` at the crash of a sender that does not wait for them
         state = CONFIRMED if self._confirms else UNCONFIRMED
-        sender: rapid.Cluster = rapid.Cluster(**options, metadata={**self._metadata, SENDER_KEY: state})
+        sender: rapid.Cluster = rapid.Cluster(**options, metadata={**self._metadata, SKIPPED_KEY: state})
         return sender
 
     async def _confirm(self, peers: rapid.messages, number: int) -> Outcome:
@@ -276,7 +276,7 @@ class TopicMember:
 
     async def _update(self, sender: rapid.Cluster, state: str) -> None:
         with suppress(WaitTimeout, StateError):  # the member goes on asking, or has ended
-            await sender.update(metadata={**self._metadata, SENDER_KEY: state}, timeout=ANNOUNCE_TIMEOUT)
+            await sender.update(metadata={**self._metadata, SKIPPED_KEY: state}, timeout=ANNOUNCE_TIMEOUT)
 
 
 def _votes(cluster: rapid.Cluster) -> bool:

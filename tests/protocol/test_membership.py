@@ -85,7 +85,10 @@ class Insider(Process):
         self.node.use_lease(True, 0.0)
         self.state.wake(0.0)
         [(keeper, request)] = self.sent(LeaseRequest)
-        self.hears(Lease(keeper, HERE, 7, request.number, 0.0, settled=True, installed=True), 0.0)
+        self.hears(
+            Lease(keeper, HERE, 7, request.number, 0.0, version_is_settled=True, version_is_installed=True),
+            0.0,
+        )
         return self.events(LeaseRenewed)[0].until
 
 
@@ -187,7 +190,7 @@ def test_a_member_is_asked_in_place_of_a_stranger_that_is_ahead(size: int, asked
         (GossipBatch(at(1), HERE, 6), "late_gossip"),
         (UpdateRequest(at(1), state_of(3, 1).member, HERE, 6), "late_update_requests"),
         (LeaseQuery(at(1), HERE, 6, 1, LAN.lease), "late_lease"),
-        (Lease(at(1), HERE, 8, 1, 0.0, settled=True, installed=True), "late_lease"),
+        (Lease(at(1), HERE, 8, 1, 0.0, version_is_settled=True, version_is_installed=True), "late_lease"),
     ],
 )
 def test_a_message_of_another_epoch_is_only_counted(message: Message, counter: str) -> None:
@@ -342,7 +345,9 @@ def test_a_lease_that_arrives_after_the_wish_to_leave_is_not_taken() -> None:
     insider.get_lease()
     insider.node.leave(0.0)
     [(keeper, request)] = insider.sent(LeaseRequest)
-    insider.hears(Lease(keeper, HERE, 7, request.number, 0.0, settled=True, installed=True))
+    insider.hears(
+        Lease(keeper, HERE, 7, request.number, 0.0, version_is_settled=True, version_is_installed=True)
+    )
     assert len(insider.events(LeaseRenewed)) == 1
 
 
@@ -352,7 +357,7 @@ def test_a_query_for_the_next_version_is_answered_once_that_is_installed() -> No
     assert not insider.sent(LeaseGrant)
     insider.node._context.now = 9.0  # a leap past its timers would count as a suspension
     decide(insider, Cut.of(), 9.0)
-    grant = LeaseGrant(at(0), HERE, 8, 5, granted=True, released=True, former=0.0)
+    grant = LeaseGrant(at(0), HERE, 8, 5, granted=True, sender_has_released=True, former=0.0)
     assert insider.sent(LeaseGrant) == [(at(1), grant)]
 
 
@@ -362,7 +367,7 @@ def test_a_keeper_that_waits_is_told_when_the_application_has_released_the_view(
     decide(insider, Cut.of())
     insider.node.receive(LeaseQuery(at(1), HERE, 8, 5, LAN.lease), 1.0, None)
     insider.node.release(HERE, 8, 1.0)
-    assert [grant.released for _, grant in insider.sent(LeaseGrant)] == [False, True]
+    assert [grant.sender_has_released for _, grant in insider.sent(LeaseGrant)] == [False, True]
 
 
 @pytest.mark.parametrize(("waits", "queries", "asks"), [(False, 1, False), (False, 2, True), (True, 1, True)])

@@ -6,7 +6,7 @@ import pytest
 
 from rapid import ClusterId, Endpoint, Member, NodeId
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import SENDER_KEY, SICK
+from rapid.overlay.member import SICK, SKIPPED_KEY
 from rapid.protocol.admission.reexamination import Reexamination
 from rapid.protocol.context import Context
 from rapid.protocol.observer_checks import ObserverChecks
@@ -14,7 +14,7 @@ from rapid.protocol.options import NodeOptions
 
 
 def member(port, mark=None):
-    return Member(Endpoint("10.0.0.1", port), NodeId.draw(Random(port)), {SENDER_KEY: mark} if mark else {})
+    return Member(Endpoint("10.0.0.1", port), NodeId.draw(Random(port)), {SKIPPED_KEY: mark} if mark else {})
 
 
 @pytest.mark.parametrize(

@@ -93,11 +93,11 @@ def test_an_evicted_voter_keeps_its_cluster_and_founds_no_other(rejoin):
     successor = restarted(process)
     successor.node.on_discovered([at(0), at(1)], 0.0)
     assert successor.node.node_id != old_id
-    request = JoinRequest(at(1), OTHER, 1, LAN.k, LAN.h, LAN.l, candidate=True)
+    request = JoinRequest(at(1), OTHER, 1, LAN.k, LAN.h, LAN.l, sender_is_candidate=True)
     for now in range(10, 100, 10):
         run(successor, now, answered=True)
         [reply] = answers(successor, request, "joiner", now)
-        assert reply.remembers
+        assert reply.sender_remembers_cluster
     assert (view(successor.node).cluster_id, successor.node.epoch) == (HERE, None)
 
 

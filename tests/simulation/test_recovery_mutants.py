@@ -50,7 +50,7 @@ def an_empty_answer_ends_the_lookups(plant):
 
 
 def durable_voters_found_clusters(plant):
-    plant.setattr(Context, "remembers", False)
+    plant.setattr(Context, "remembers_cluster", False)
 
 
 def an_evicted_voter_empties_its_file(plant):

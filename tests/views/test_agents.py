@@ -7,7 +7,7 @@ import pytest
 import rapid
 from rapid import Endpoint, Member, NodeId, View
 from rapid._tools.agent.agent_config import AgentConfig
-from rapid.overlay.member import SENDER_KEY, SICK
+from rapid.overlay.member import SICK, SKIPPED_KEY
 from rapid.protocol.lease.offers import IDLE
 from rapid.testing import virtual
 
@@ -33,7 +33,7 @@ def find_ports(view, **arguments):
     [
         ({}, {}, {2}, {2}),
         (IDLE, {}, {1, 2}, {1, 2}),
-        ({SENDER_KEY: SICK}, {}, {1}, {1}),
+        ({SKIPPED_KEY: SICK}, {}, {1}, {1}),
         ({"weight": "0"}, {}, {1}, {2}),
         ({"role": "cache"}, {"role": "cache"}, {1, 2}, {1, 2}),
         ({}, {"where": lambda member: True}, {1, 2}, {1, 2}),
@@ -43,7 +43,7 @@ def test_an_agent_is_chosen_only_on_request_or_as_the_last_resort(other, argumen
     assert find_ports(view_of(IDLE | {"role": "cache"}, other), **arguments) == (owners, leaders)
 
 
-@pytest.mark.parametrize("other", [{}, IDLE, {"role": "web"}, {"role": "web", SENDER_KEY: SICK}, None])
+@pytest.mark.parametrize("other", [{}, IDLE, {"role": "web"}, {"role": "web", SKIPPED_KEY: SICK}, None])
 @pytest.mark.parametrize("role", [None, "web", "absent"])
 @pytest.mark.parametrize("where", [None, lambda member: True, lambda member: member.endpoint.port > 1])
 def test_a_view_selects_the_members_of_the_ring_with_the_same_arguments(other, role, where):

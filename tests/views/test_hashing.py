@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rapid import Endpoint, HashRing, Member, NodeId, PlacementError, SettingsError, View, moved_keys
-from rapid.overlay.member import SENDER_KEY, SICK_KEY
+from rapid.overlay.member import SICK_KEY, SKIPPED_KEY
 from rapid.views.hashing import RingKey
 from tests.support.markers import SLOW
 
@@ -307,7 +307,7 @@ def test_a_key_of_another_type_is_an_error(key: Any) -> None:
         HashRing([member(1)]).owner(key)
 
 
-SICK = {SENDER_KEY: "sick", SICK_KEY: "disk full"}
+SICK = {SKIPPED_KEY: "sick", SICK_KEY: "disk full"}
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rapid import Endpoint, Evicted, Member, NodeId, View, ViewChange, ViewGap, moved_keys
-from rapid.overlay.member import SENDER_KEY, SICK
+from rapid.overlay.member import SICK, SKIPPED_KEY
 from rapid.views.ring_changes import RingFollower
 
 KEYS = range(40)
@@ -20,7 +20,7 @@ ATTRIBUTES = st.fixed_dictionaries(
         "zone": st.sampled_from("abc"),
         "name": st.sampled_from("pqrstu"),
         "draining": st.just("yes"),
-        SENDER_KEY: st.just(SICK),
+        SKIPPED_KEY: st.just(SICK),
     },
 )
 EVENTS = st.lists(
@@ -133,7 +133,7 @@ def test_a_crash_that_is_noticed_after_a_join_loses_no_key():
 def test_a_sick_holder_sends_only_what_no_other_holds():
     service = start(2, [])
     sick = service.members[1].node_id
-    service.agree([(1, "update", {SENDER_KEY: SICK})])
+    service.agree([(1, "update", {SKIPPED_KEY: SICK})])
     service.follow(late=[sick])
     assert service.list_wanted() <= service.list_held()
 

@@ -5,7 +5,7 @@ from typing import Any
 lazy import json
 
 from rapid.errors import MetadataError, WireError
-from rapid.overlay.member import CLIENT, SENDER_KEY, Endpoint, Member, NodeId, checked_metadata
+from rapid.overlay.member import CLIENT, SKIPPED_KEY, Endpoint, Member, NodeId, checked_metadata
 
 KEY = "rapid-client-bin"
 """The key of a JSON list: the client's host, node id, metadata and cluster name, the cluster id and
@@ -47,7 +47,7 @@ def read_introduction(metadata: Mapping[str, Any]) -> ClientAddress:
         match json.loads(metadata[KEY]):
             case [str(at), str(node_id), dict(own), str(cluster_name), str(cluster_id), int(version), *rest]:
                 client = ClientAddress(Endpoint.parse(at).host, 0)
-                marked = checked_metadata(own | {SENDER_KEY: CLIENT})
+                marked = checked_metadata(own | {SKIPPED_KEY: CLIENT})
                 client.member = Member(Endpoint(*client), NodeId.parse(node_id), marked, votes=False)
                 client.cluster_name, client.cluster_id, client.version = cluster_name, cluster_id, version
                 client.search = rest[0] if rest and isinstance(rest[0], int) else None

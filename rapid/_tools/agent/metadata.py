@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from rapid.overlay.member import SENDER_KEY, SICK
+from rapid.overlay.member import SICK, SKIPPED_KEY
 from rapid.protocol.lease.offers import IDLE
 
 
@@ -11,5 +11,5 @@ def without_marks(metadata: Mapping[str, str]) -> dict[str, str]:
     return {
         key: value
         for key, value in metadata.items()
-        if key not in IDLE and (key, value) != (SENDER_KEY, SICK)
+        if key not in IDLE and (key, value) != (SKIPPED_KEY, SICK)
     }

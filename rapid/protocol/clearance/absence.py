@@ -178,7 +178,7 @@ class Absence:
         self._watches_until = now + embargo
         if self._rival_heard_at >= began - embargo:
             self._conclude(is_new_era=True)
-        elif address is not None and address != context.me and not context.remembers:
+        elif address is not None and address != context.me and not context.remembers_cluster:
             # an answer from before a suspension may still wait in a buffer
             self._questions, self._number = 0, 1 + context.rng.getrandbits(31)
             self._ask(address, now)

@@ -166,7 +166,7 @@ class JoinPacing:
         place = self._places.get(seed, inf)
         if place >= self._rank:
             return False
-        abstains = request.abstains and self._context.member.votes
+        abstains = request.sender_abstains and self._context.member.votes
         if self._rank > 1 and not abstains:
             self.postpone(now + interval)  # an earlier seed is alive, so delay our own turn to broadcast
         elif self._rank == 1 and self._leader != (seed, abstains):
@@ -174,7 +174,9 @@ class JoinPacing:
             self.postpone(now)
         if abstains:
             return False
-        if request.waits or (now < self._broadcast_at + interval and place > self._places[self._first]):
+        if request.sender_waits or (
+            now < self._broadcast_at + interval and place > self._places[self._first]
+        ):
             return False  # of two broadcasters, stay at the earlier, to which the other will yield
         self._broadcaster, self._broadcast_at, self._search_depth = seed, now, 0
         return True

@@ -125,8 +125,8 @@ class Leasing:
             case Lease() if self._may_lease(now) and context.lease.on_answered(message, now):
                 self._relay.on_lease(message, context.lease.sent[message.number])
                 self._epoch.on_leased(now)
-                self._settled |= message.settled  # answers may arrive out of order
-                self._installed |= message.installed
+                self._settled |= message.version_is_settled  # answers may arrive out of order
+                self._installed |= message.version_is_installed
                 until = context.lease.until
                 if until > now:  # not an answer from before a suspension
                     context.absence.end_wait()

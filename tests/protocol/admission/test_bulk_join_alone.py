@@ -329,7 +329,7 @@ def test_a_joiner_that_has_given_up_takes_no_wards():
 
 
 def test_a_joining_seed_refers_those_that_have_asked_it_to_its_contact():
-    process, waiting = Process(), replace(request(0), waits=True)
+    process, waiting = Process(), replace(request(0), sender_waits=True)
     for asked in (waiting, request(2)):
         process.bulk.on_asked(asked, asked.sender, 0.5)
     assert process.bulk.refer(waiting) is None
@@ -343,7 +343,7 @@ def test_a_joining_seed_keeps_a_crowd_of_its_own_unless_it_waits_for_a_broadcast
     process = Process(crowd=MANY)
     process.follow()
     assert process.bulk.refer(request(0)) is None
-    assert process.bulk.refer(replace(request(0), waits=True)) == FIRST.endpoint
+    assert process.bulk.refer(replace(request(0), sender_waits=True)) == FIRST.endpoint
 
 
 def test_a_joining_seed_keeps_a_crowd_waiting_and_names_its_cluster():

@@ -480,7 +480,7 @@ def test_an_observer_without_descriptors_asks_the_others_to_report_on_its_rings(
     observer.handler.on_exhausted(joiner.endpoint)
     observer.handler.wake(observer.handler.due)
     others = dict.fromkeys(one for one in observer.view.subjects(joiner.endpoint) if one != at(0))
-    request = ObserveRequest(at(0), joiner, CLUSTER, 5, delegates=True)
+    request = ObserveRequest(at(0), joiner, CLUSTER, 5, sender_delegates=True)
     assert observer.said() == [(one, request) for one in others]
 
 
@@ -496,7 +496,7 @@ def test_an_observer_reports_for_another_only_a_joiner_that_it_has_reached(case:
         observer.answers(joiner)
     observer.reported()
     for _ in range(2):
-        observer.observe(joiner, sender=sender, delegates=True)
+        observer.observe(joiner, sender=sender, sender_delegates=True)
     alerts = [Alert(sender, joiner, Status.UP, ring_bits(rings, sender))] * 2 * (case == "reached")
     assert observer.reported() == alerts
     assert observer.context.stats["joiner_reports_delegated"] == len(alerts)

@@ -119,7 +119,7 @@ def test_the_only_voter_returns_from_its_seat_by_itself():
 def test_a_seat_refers_joiners_and_tells_them_of_its_file():
     process = seated()
     [reply] = answers(process, JoinRequest(at(5), OTHER, 1, LAN.k, LAN.h, LAN.l), "joiner")
-    assert (reply.status, reply.remembers) == (JoinStatus.NOT_A_MEMBER, True)
+    assert (reply.status, reply.sender_remembers_cluster) == (JoinStatus.NOT_A_MEMBER, True)
     assert {at(1), at(2)} <= set(reply.observers)
     [ack] = answers(process, Probe(at(5), OTHER, 1, None, 0, 0), "joiner")
     assert (ack.node_id, ack.size, ack.quorum_lost) == (A.node_id, 2, True)

@@ -173,10 +173,10 @@ def test_a_process_becomes_a_candidate_once_it_has_seen_enough_others() -> None:
     joiner = among(0, 1, 2)
     joiner.seeds[at(1)] = saying(JoinStatus.NOT_A_MEMBER, at(1))
     joiner.run(3.0)
-    assert not any(request.candidate for request in joiner.join_requests)
+    assert not any(request.sender_is_candidate for request in joiner.join_requests)
     joiner.joining.on_requested(wanting_in(7, candidate=False), joiner.now)
     joiner.run(2.0)
-    assert joiner.join_requests[-1].candidate
+    assert joiner.join_requests[-1].sender_is_candidate
 
 
 def test_a_process_is_not_a_candidate_while_a_lower_seed_asks_it() -> None:
@@ -185,9 +185,9 @@ def test_a_process_is_not_a_candidate_while_a_lower_seed_asks_it() -> None:
     for _ in range(5):
         joiner.joining.on_requested(JoinRequest(at(0), id_of("s"), 1, 10, 9, 3), joiner.now)
         joiner.run(1.0)
-    assert not any(request.candidate for request in joiner.join_requests)
+    assert not any(request.sender_is_candidate for request in joiner.join_requests)
     joiner.run(2 * PATIENCE)
-    assert joiner.join_requests[-1].candidate, "the lower one still answers, but no longer asks"
+    assert joiner.join_requests[-1].sender_is_candidate, "the lower one still answers, but no longer asks"
 
 
 def test_grants_of_processes_that_are_not_seeds_count_only_for_the_number() -> None:
@@ -254,7 +254,7 @@ def test_a_grant_that_arrives_too_late_does_not_count() -> None:
     joiner.seeds[at(1)] = saying(JoinStatus.NOT_A_MEMBER, at(1))
     joiner.run(2.0)
     asked = joiner.join_requests[-1]
-    assert asked.candidate
+    assert asked.sender_is_candidate
     joiner.seeds.clear()
     joiner.run(PATIENCE)
     joiner.joining.on_replied(saying(JoinStatus.GRANTED, at(1))(asked), joiner.now)

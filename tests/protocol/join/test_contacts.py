@@ -311,7 +311,7 @@ def test_all_obstacles_are_named_together_with_their_remedies():
     mine = contacts(0, 1, 2)
     mine.on_seed_answered(at(1), reply(JoinStatus.NOT_A_MEMBER, None, at(0)))
     assert not mine.on_probed(at(7), ELSEWHERE, is_wanted=False, as_seed=False)
-    mine.on_answered(replace(reply(JoinStatus.NOT_A_MEMBER, None, at(2)), remembers=True), 1.0)
+    mine.on_answered(replace(reply(JoinStatus.NOT_A_MEMBER, None, at(2)), sender_remembers_cluster=True), 1.0)
     _, twin, prober, state_file, vote = mine.problems(replace(ME, votes=False)).split("; ")
     assert "give each an `advertise` address" in twin
     assert prober.startswith(f"{at(7)} probes")
@@ -328,6 +328,6 @@ def test_there_are_no_seeds_before_the_first_lookup() -> None:
 
 def test_a_seed_with_a_cluster_in_its_state_file_try_postpone_founding() -> None:
     mine = contacts(0, 1)
-    mine.on_answered(replace(reply(JoinStatus.NOT_A_MEMBER, None), remembers=True), 5.0)
+    mine.on_answered(replace(reply(JoinStatus.NOT_A_MEMBER, None), sender_remembers_cluster=True), 5.0)
     assert mine.cluster_until == 5.0 + CLUSTER_MEMORY * LAN.join_attempt_timeout
     assert mine.answers.rule_out_members

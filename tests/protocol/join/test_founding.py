@@ -92,7 +92,7 @@ def test_only_an_elector_tells_of_an_end_and_only_those_who_ask_no_survivor(foun
     contacts.ended, now = HERE, contacts.cluster_until
     request = JoinRequest(at(1), id_of(0), 1, 10, 9, 3)
     assert attempt.describe_clusters(request, now) == (False, None)
-    for other in replace(request, sender=at(7)), replace(request, waits=True):
+    for other in replace(request, sender=at(7)), replace(request, sender_waits=True):
         assert attempt.describe_clusters(other, now) == (False, HERE if founds and expected > 1 else None)
 
 

@@ -59,7 +59,9 @@ class Joiner:
         raise AssertionError("it asks nobody")
 
     def is_asked(self, by: int, now: float = 0.0, *, candidate: bool = False) -> JoinStatus:
-        return self.attempt.on_requested(JoinRequest(at(by), OTHER, 1, 10, 9, 3, candidate=candidate), now)
+        return self.attempt.on_requested(
+            JoinRequest(at(by), OTHER, 1, 10, 9, 3, sender_is_candidate=candidate), now
+        )
 
     def hears(self, sender: int, status: JoinStatus, attempt: int, now: float) -> Outcome | None:
         return self.attempt.on_replied(JoinReply(at(sender), status, None, 0, attempt=attempt), now)
@@ -74,7 +76,7 @@ def test_the_only_seed_founds_a_cluster_only_if_it_may_and_expects_no_others() -
 def test_the_last_seed_of_a_round_has_the_whole_time_to_answer() -> None:
     joiner = Joiner(2, 3)
     now, to, request = joiner.next_request()
-    assert (now, to, request.attempt, request.candidate) == (1.25 * WAIT, at(3), 2, False)
+    assert (now, to, request.attempt, request.sender_is_candidate) == (1.25 * WAIT, at(3), 2, False)
     assert joiner.attempt.reason == f"seed {at(2)} does not answer"
     joiner.hears(2, OUTSIDE, 1, now)
     assert joiner.attempt.due == now + WAIT
@@ -256,7 +258,7 @@ def test_a_seed_asks_those_that_have_asked_it_for_their_votes_unless_one_is_a_lo
     joiner = Joiner(*seeds, founds=True, expected=2)
     joiner.is_asked(0)
     _, to, request = joiner.next_request()
-    assert (to, request.candidate) == (at(0), candidate)
+    assert (to, request.sender_is_candidate) == (at(0), candidate)
 
 
 @pytest.mark.parametrize(
@@ -279,4 +281,4 @@ def test_a_founder_needs_fresh_votes_of_most_seeds(
 def test_a_process_that_has_answered_counts_towards_the_expected_ones() -> None:
     joiner = Joiner(1, 2, founds=True, expected=2)
     joiner.hears(2, OUTSIDE, 1, 0.0)
-    assert joiner.next_request()[2].candidate
+    assert joiner.next_request()[2].sender_is_candidate

@@ -145,7 +145,7 @@ def test_only_a_seed_takes_joiners_along_and_never_another_seed():
     seed, electing = Joiner(2, 1), Joiner(2, 1, founds=True, expected=2)
     assert seed.attempt.serves(request)
     assert not seed.attempt.serves(replace(request, sender=at(2)))
-    assert not seed.attempt.serves(replace(request, candidate=True))
+    assert not seed.attempt.serves(replace(request, sender_is_candidate=True))
     assert not follower().attempt.serves(request)
     assert not electing.attempt.serves(request)
     electing.is_referred(0.1)

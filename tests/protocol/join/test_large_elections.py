@@ -107,6 +107,6 @@ def test_a_vote_lasts_while_a_crowd_may_keep_its_candidate_from_answering(crowd,
     assert joiner.is_asked(0, 0.0, candidate=True) is GRANTED
     if is_heard:
         joiner.is_asked(0, expired)
-    rival = JoinRequest(Endpoint("0", 1), OTHER, 1, 10, 9, 3, candidate=True)
+    rival = JoinRequest(Endpoint("0", 1), OTHER, 1, 10, 9, 3, sender_is_candidate=True)
     assert (joiner.attempt.on_requested(rival, expired) is GRANTED) == votes_again
     assert joiner.attempt.on_requested(rival, expired + 8 * WAIT) is GRANTED

@@ -38,7 +38,7 @@ def list_asked(joiner, until):
 def find_turn(rank):
     """Return when a seed behind so many silent ones begins to ask everybody."""
     joiner = Joiner(*LONG[:rank], 1, *LONG[rank:], founds=True)
-    return next(now for now, _, request in list_asked(joiner, 20 * WAIT) if not request.waits)
+    return next(now for now, _, request in list_asked(joiner, 20 * WAIT) if not request.sender_waits)
 
 
 def test_a_later_seed_asks_only_the_first_seed_and_its_neighbour_while_the_first_broadcasts():
@@ -46,7 +46,7 @@ def test_a_later_seed_asks_only_the_first_seed_and_its_neighbour_while_the_first
     joiner.hears(2, OUTSIDE, 1, 0.0)
     for second in range(1, 40):
         for now, to, request in list_asked(joiner, second):
-            assert request.waits
+            assert request.sender_waits
             asked.add(to)
             joiner.hears(next(number for number in LONG if at(number) == to), OUTSIDE, request.attempt, now)
         joiner.is_asked(2, second)
@@ -112,7 +112,7 @@ def test_a_request_to_the_first_seed_is_repeated_once_when_its_connection_times_
     joiner = behind_nine()
     for now in (1.0, 1.1):
         joiner.attempt.unreachable(at(2), now)
-    assert [(to, one.attempt, one.waits, one.candidate) for to, one in joiner.sent()] == [
+    assert [(to, one.attempt, one.sender_waits, one.sender_is_candidate) for to, one in joiner.sent()] == [
         (at(2), 0, True, False)
     ]
     _, neighbour, request = joiner.next_request()

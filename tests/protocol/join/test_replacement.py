@@ -47,7 +47,7 @@ class Survivor:
         assert not self.replacement.on_replied(reply, self.now), "an answer counts once"
 
     def votes_for(self, number, **fields):
-        fields = {"candidate": True, "to_seed": True} | fields
+        fields = {"sender_is_candidate": True, "to_seed": True} | fields
         request = JoinRequest(at(number), NodeId.draw(Random(9)), PROTOCOL_VERSION, 10, 9, 3, **fields)
         return self.replacement.vote(request, self.now) is GRANTED
 
@@ -55,7 +55,7 @@ class Survivor:
         assert not self.founds()
         self.hears(number)
         assert not self.founds()
-        return self.asked[at(number)].candidate
+        return self.asked[at(number)].sender_is_candidate
 
 
 def test_it_asks_the_other_seeds_and_founds_with_the_vote_of_one():
@@ -64,7 +64,7 @@ def test_it_asks_the_other_seeds_and_founds_with_the_vote_of_one():
     assert set(me.asked) == {at(0), at(2)}
     request = me.asked[at(2)]
     assert (request.protocol, request.k, request.h, request.l) == (PROTOCOL_VERSION, LAN.k, LAN.h, LAN.l)
-    assert (request.to_seed, request.abstains) == (True, False)
+    assert (request.to_seed, request.sender_abstains) == (True, False)
     me.hears(2, GRANTED)
     assert me.founds()
     assert not me.founds(after=ROUND), "the vote was for that round"
@@ -73,7 +73,7 @@ def test_it_asks_the_other_seeds_and_founds_with_the_vote_of_one():
 def test_it_votes_only_for_one_lower_candidate_and_then_founds_nothing():
     me = Survivor(2, seeds=5)
     me.founds()
-    assert not any((me.votes_for(2), me.votes_for(3), me.votes_for(1, candidate=False)))
+    assert not any((me.votes_for(2), me.votes_for(3), me.votes_for(1, sender_is_candidate=False)))
     assert [me.votes_for(number) for number in (1, 0, 1)] == [True, False, True]
 
 
@@ -88,14 +88,14 @@ def test_its_vote_takes_back_its_own_election():
 @pytest.mark.parametrize("abstains", [False, True])
 def test_a_lower_seed_goes_first_unless_it_abstains(abstains):
     me = Survivor(1)
-    me.votes_for(0, candidate=False, abstains=abstains)
+    me.votes_for(0, sender_is_candidate=False, sender_abstains=abstains)
     assert me.is_candidate_beside(2) is abstains
 
 
 def test_a_process_without_a_vote_abstains():
     me = Survivor(0, votes=False)
     assert not me.is_candidate_beside(2)
-    assert me.asked[at(2)].abstains
+    assert me.asked[at(2)].sender_abstains
 
 
 def test_a_living_cluster_at_one_seed_stops_the_election():
@@ -188,19 +188,19 @@ def test_a_survivor_that_omits_itself_leaves_the_founding_to_a_seedless_one(elec
         at(0), NodeId.draw(Random(0)), me.probes[at(0)].sequence, HERE, 7, 0, sender_elects_founder=elects
     )
     me.context.gathering.on_ack(ack)
-    me.votes_for(2, candidate=False)
+    me.votes_for(2, sender_is_candidate=False)
     me.founds()
     if first == "refuses":
         me.replacement.on_refused(at(0))
     elif first == "survives":
-        me.votes_for(0, candidate=False, to_seed=False, abstains=True)
+        me.votes_for(0, sender_is_candidate=False, to_seed=False, sender_abstains=True)
         me.hears(0, OUTSIDE, HERE)
     elif first == "has asked":
-        me.votes_for(0, candidate=False, abstains=True)
+        me.votes_for(0, sender_is_candidate=False, sender_abstains=True)
     me.founds(after=ROUND)
     waits = not elects and first in ("is silent", "survives")
     assert me.is_candidate_beside(2) is not waits
-    assert me.asked[at(2)].abstains is waits
+    assert me.asked[at(2)].sender_abstains is waits
     assert (f"alone: start {at(0)}, or" in me.replacement.obstacle) is (waits and first == "is silent")
     assert me.votes_for(2) is waits
 
@@ -231,7 +231,7 @@ def test_a_wait_for_seeds_names_their_number_and_the_missing_ones():
 @pytest.mark.parametrize("expected", [2, 3])
 def test_only_a_candidate_asks_those_who_are_no_seeds_and_once_in_a_round(expected):
     me = Survivor(1, expected=expected)
-    me.votes_for(7, candidate=False)
+    me.votes_for(7, sender_is_candidate=False)
     me.founds()
     assert (at(7) in me.asked) is (expected == 2)
     assert all(request.attempt <= ATTEMPT_LIMIT for request in me.asked.values())

@@ -111,7 +111,10 @@ def test_a_lease_needs_a_majority_that_answers_this_question() -> None:
     assert not leases(kept.grant(last, number=100, now=0.0))
     assert not leases(kept.grant(outsider, voters[0], number=101, now=0.0))
     [(to, lease)] = leases(kept.grant(last, number=101, now=0.0)).items()
-    assert (to, lease) == (kept.one, Lease(kept.me, CLUSTER, 7, 1, 0.0, settled=False, installed=False))
+    assert (to, lease) == (
+        kept.one,
+        Lease(kept.me, CLUSTER, 7, 1, 0.0, version_is_settled=False, version_is_installed=False),
+    )
 
 
 def test_the_first_voter_asks_itself_first_as_well() -> None:
@@ -162,10 +165,12 @@ def test_members_that_still_work_are_notified_when_all_have_the_version() -> Non
     kept.keeper.request(kept.other, 2, 0.0)
     kept.grant(kept.one, number=101, now=0.0, released=False)
     sends = kept.grant(kept.other, *kept.view.voters[2:4], number=101, now=0.0)
-    assert not any(lease.installed for lease in leases(sends).values())
+    assert not any(lease.version_is_installed for lease in leases(sends).values())
     sends = kept.keeper.request(last, 3, 0.1)
     assert leases(sends).keys() == {kept.one, last}
-    assert all(lease.installed and not lease.settled for lease in leases(sends).values())
+    assert all(
+        lease.version_is_installed and not lease.version_is_settled for lease in leases(sends).values()
+    )
 
 
 def test_a_version_is_settled_when_the_leases_of_former_members_have_ended() -> None:
@@ -176,7 +181,7 @@ def test_a_version_is_settled_when_the_leases_of_former_members_have_ended() -> 
     assert kept.keeper.due == min(PAUSE, ends)
     assert not leases(kept.keeper.wake(PAUSE))
     assert kept.keeper.due == ends
-    assert leases(kept.keeper.wake(ends))[kept.one].settled
+    assert leases(kept.keeper.wake(ends))[kept.one].version_is_settled
     assert kept.keeper.wake(ends + 1.0) == [], "once"
 
 
@@ -241,5 +246,7 @@ def test_members_learn_that_all_have_installed_the_view_only_when_the_last_has()
     kept = Kept(3)
     kept.keeper.request(kept.one, 1, 0.0)
     kept.grant(kept.me, number=101, now=0.0)
-    assert not leases(kept.grant(kept.one, number=101, now=0.0, released=False))[kept.one].installed
-    assert leases(kept.grant(kept.other, number=101, now=0.0))[kept.one].installed
+    assert not leases(kept.grant(kept.one, number=101, now=0.0, released=False))[
+        kept.one
+    ].version_is_installed
+    assert leases(kept.grant(kept.other, number=101, now=0.0))[kept.one].version_is_installed

@@ -31,7 +31,9 @@ def ask(own: OwnLease, now: float) -> LeaseRequest:
 
 
 def answer(own: OwnLease, request: LeaseRequest, now: float, age: float = 0.0, by: int = 0) -> bool:
-    lease = Lease(KEEPERS[by], CLUSTER, 7, request.number, age, settled=False, installed=False)
+    lease = Lease(
+        KEEPERS[by], CLUSTER, 7, request.number, age, version_is_settled=False, version_is_installed=False
+    )
     return own.on_answered(lease, now)
 
 

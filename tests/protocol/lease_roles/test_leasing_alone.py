@@ -77,7 +77,12 @@ def test_a_member_that_departs_neither_asks_for_a_lease_nor_takes_one() -> None:
     holder = Holder()
     number = holder.request()
     holder.leasing.departs = True
-    assert holder.hears(Lease(holder.keeper, HERE, 7, number, 0.0, settled=True, installed=True)) == []
+    assert (
+        holder.hears(
+            Lease(holder.keeper, HERE, 7, number, 0.0, version_is_settled=True, version_is_installed=True)
+        )
+        == []
+    )
     due = holder.leasing.due
     assert holder.grant(due).request == 0
     assert holder.wake() == []
@@ -106,7 +111,7 @@ def test_a_keeper_that_waits_is_told_of_the_release_once_and_that_is_no_grant() 
     holder.context.lease.release(HERE, 7)
     holder.leasing.on_released(9.0)
     holder.leasing.on_released(9.0)
-    told = LeaseGrant(holder.me, HERE, 7, 5, granted=False, released=True, former=0.0)
+    told = LeaseGrant(holder.me, HERE, 7, 5, granted=False, sender_has_released=True, former=0.0)
     assert holder.context.outbox.drain() == [Send(holder.keeper, told)]
 
 
@@ -118,7 +123,10 @@ def test_a_lease_of_another_duration_is_rejected(kind: type[LeaseRequest | Lease
 
 
 def test_a_grant_that_nobody_asked_for_has_no_effect() -> None:
-    assert Holder().hears(LeaseGrant(at(1), HERE, 7, 5, granted=True, released=True, former=0.0)) == []
+    assert (
+        Holder().hears(LeaseGrant(at(1), HERE, 7, 5, granted=True, sender_has_released=True, former=0.0))
+        == []
+    )
 
 
 def test_the_only_member_is_its_own_keeper_and_voter() -> None:
@@ -168,7 +176,9 @@ def test_a_member_takes_no_lease_while_it_needs_a_new_view(reason: str | None) -
             Configuration.of(HERE, 7, holder.view.members, LAN.k, AgreedValues([Value("a", 1, b"x")]))
         )
         holder.context.absence.begin_era()
-    holder.hears(Lease(holder.keeper, HERE, 7, number, 0.0, settled=True, installed=True), 0.1)
+    holder.hears(
+        Lease(holder.keeper, HERE, 7, number, 0.0, version_is_settled=True, version_is_installed=True), 0.1
+    )
     assert (holder.context.lease.until > 0.1) == (reason is None)
 
 
@@ -203,7 +213,9 @@ def test_a_query_shows_that_leases_are_needed() -> None:
 
 def test_a_member_takes_a_lease_from_the_end_of_the_embargo_on() -> None:
     holder = Holder()
-    answer = Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True)
+    answer = Lease(
+        holder.keeper, HERE, 7, holder.request(), 0.0, version_is_settled=True, version_is_installed=True
+    )
     holder.context.embargo.until = 0.5
     assert holder.hears(answer, 0.4) == []
     assert holder.hears(answer, 0.5) == renewed(settled=True, installed=True)
@@ -212,7 +224,11 @@ def test_a_member_takes_a_lease_from_the_end_of_the_embargo_on() -> None:
 @pytest.mark.parametrize(("has_voted", "keepers"), [(False, 1), (True, 0)])
 def test_a_member_that_has_voted_adds_no_keeper(has_voted: bool, keepers: int) -> None:
     holder = Holder(5)
-    holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
+    holder.hears(
+        Lease(
+            holder.keeper, HERE, 7, holder.request(), 0.0, version_is_settled=True, version_is_installed=True
+        )
+    )
     if has_voted:
         holder.epoch.agreement.propose(Cut.of(), 0.0)
         holder.context.outbox.drain()
@@ -235,7 +251,9 @@ def test_a_further_keeper_is_answered_on_its_own_connection_and_the_first_voter_
 def test_a_lease_is_passed_on_until_it_is_due_for_renewal_and_then_the_next_one(votes, relay) -> None:
     holder = Holder()
     holder.epoch.votes = votes  # up to eight members of 0.12.0 ask a member without a vote like a keeper
-    first = Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True)
+    first = Lease(
+        holder.keeper, HERE, 7, holder.request(), 0.0, version_is_settled=True, version_is_installed=True
+    )
     holder.hears(first)
     request = LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay)
     assert holder.hears(request, 0.5) == [Send(at(1), replace(first, sender=holder.me, number=5, age=0.5))]
@@ -253,7 +271,9 @@ def test_a_member_without_work_fetches_one_lease_for_all_neighbours_that_ask() -
     [fetch] = holder.hears(LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True))
     assert (fetch.message.sender, fetch.message.relay) == (holder.context.me, False)
     assert holder.hears(LeaseRequest(at(9), HERE, 7, 6, LAN.lease, relay=True), 0.1) == []
-    answer = Lease(fetch.to, HERE, 7, fetch.message.number, 0.0, settled=True, installed=True)
+    answer = Lease(
+        fetch.to, HERE, 7, fetch.message.number, 0.0, version_is_settled=True, version_is_installed=True
+    )
     assert holder.hears(replace(answer, number=answer.number + 1), 0.2) == []
     assert [(one.to, one.message.age) for one in holder.hears(answer, 0.2)] == [(at(1), 0.0), (at(9), 0.1)]
     assert holder.context.stats["leases_relayed"] == 2
@@ -280,7 +300,17 @@ def test_the_first_request_waits_for_the_view_with_the_first_offer(reason) -> No
     holder = Holder()
     identity, own = holder.context.identity, holder.context.lease
     if reason == "has had a lease":
-        holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
+        holder.hears(
+            Lease(
+                holder.keeper,
+                HERE,
+                7,
+                holder.request(),
+                0.0,
+                version_is_settled=True,
+                version_is_installed=True,
+            )
+        )
     identity.wanted = replace(identity.member, metadata={"a" if reason == "no offer" else OFFERS: "[]"})
     if reason == "in the view":
         identity.member = identity.wanted
@@ -311,14 +341,20 @@ def test_a_keeper_queries_a_silent_joiner_again_when_that_asks_for_its_first_lea
 
 def test_a_neighbour_is_answered_on_its_own_connection() -> None:
     holder = Holder()
-    holder.hears(Lease(holder.keeper, HERE, 7, holder.request(), 0.0, settled=True, installed=True))
+    holder.hears(
+        Lease(
+            holder.keeper, HERE, 7, holder.request(), 0.0, version_is_settled=True, version_is_installed=True
+        )
+    )
     holder.leasing.receive(LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True), 0.0, "connection")
     assert [type(one) for one in holder.context.outbox.drain()] == [Reply]
 
 
 def test_a_relay_keeps_the_lease_with_the_newest_grants() -> None:
     holder = Holder()
-    answer = Lease(holder.keeper, HERE, 7, holder.request(), 0.25, settled=True, installed=True)
+    answer = Lease(
+        holder.keeper, HERE, 7, holder.request(), 0.25, version_is_settled=True, version_is_installed=True
+    )
     for age in (0.25, 0.125, 0.5):
         holder.hears(replace(answer, age=age))
     [passed] = holder.hears(LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True))
@@ -329,5 +365,9 @@ def test_a_member_without_work_fetches_nothing_while_its_last_lease_serves() -> 
     holder, request = Holder(), LeaseRequest(at(1), HERE, 7, 5, LAN.lease, relay=True)
     holder.context.lease.use(False, 0.0)
     [fetch] = holder.hears(request)
-    holder.hears(Lease(fetch.to, HERE, 7, fetch.message.number, 0.0, settled=True, installed=True))
+    holder.hears(
+        Lease(
+            fetch.to, HERE, 7, fetch.message.number, 0.0, version_is_settled=True, version_is_installed=True
+        )
+    )
     assert [type(one.message) for one in holder.hears(request, 0.2 * LAN.lease)] == [Lease]

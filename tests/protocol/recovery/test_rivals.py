@@ -292,7 +292,7 @@ def test_force_relates_two_clusters_and_outweighs_their_sizes_and_ages(succeeds,
 
 def test_a_durable_voter_without_a_quorum_holds_and_stays(monkeypatch):
     process = member(1, 9)
-    monkeypatch.setattr(Context, "remembers", True)
+    monkeypatch.setattr(Context, "remembers_cluster", True)
     monkeypatch.setattr(Context, "summary", lambda _: ClusterSummary(HERE, 3, quorum_lost=True))
     process.hears(ack(5), 1.0)
     assert process.events(Outranked) == [Outranked(ELSEWHERE, STRANGER)]

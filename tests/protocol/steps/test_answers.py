@@ -91,7 +91,7 @@ def test_a_member_of_an_ended_cluster_says_so_to_a_joiner(token: str | None) -> 
     reply = JoinReply(at(0), JoinStatus.NOT_A_MEMBER, HERE, 0, (), detail, process.node.node_id, 4)
     reply.cause = JoinCause.OTHER
     assert answers(process, REQUEST, token, 1.5) == [reply]
-    assert answers(process, replace(REQUEST, candidate=True), token, 1.5) == [
+    assert answers(process, replace(REQUEST, sender_is_candidate=True), token, 1.5) == [
         replace(reply, status=JoinStatus.GRANTED)
     ]
 

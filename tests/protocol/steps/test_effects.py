@@ -50,7 +50,7 @@ from tests.protocol.situations import (
 )
 
 PEER, JOINER = state_of(3, 1).member, state_of(9, 8).member
-REQUEST = JoinRequest(at(8), JOINER.node_id, PROTOCOL_VERSION, LAN.k, LAN.h, LAN.l, candidate=True)
+REQUEST = JoinRequest(at(8), JOINER.node_id, PROTOCOL_VERSION, LAN.k, LAN.h, LAN.l, sender_is_candidate=True)
 
 
 def probe_of_peer(cluster_id: ClusterId, version: int = 8) -> Probe:
