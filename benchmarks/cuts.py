@@ -271,7 +271,7 @@ def measure_all(options: argparse.Namespace) -> Iterator[Result]:
             times = fresh.submit(measure_large, path, durable, options.joiners, options.entries).result()
         names = ("longest_turn_ms", "without_collection_ms", "all_turns_ms")
         values = {name: 1000 * seconds for name, seconds in zip(names, times, strict=True)}
-        yield Result("large-cut", "rapid", options.joiners, values, "durable " * durable + path)
+        yield Result("large-cut", "rapid", options.joiners, values, f"durable {path}" if durable else path)
 
 
 def main() -> None:

@@ -278,7 +278,9 @@ def measure_all(options: argparse.Namespace) -> Iterator[Result]:
     for shards, members, seconds in (size for size in sizes if size[0] <= options.most):
         seeds = range(options.repeat)
         cases = [make(seed, shards, members, full, anew=full > 0.9, zones=options.zones) for seed in seeds]
-        variant = f"{shards} on {members}, {100 * full:.0f} % full" + ", with zones" * options.zones
+        variant = f"{shards} on {members}, {100 * full:.0f} % full"
+        if options.zones:
+            variant += ", with zones"
         for way, values in compare(cases, seconds):
             yield Result("placement", way, members, values, variant)
 

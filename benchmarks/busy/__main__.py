@@ -50,7 +50,8 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
     variant = load if options.busy == 1 else f"{load}, {options.busy} busy"
     settings = {"busy_timeout": options.busy_timeout} if options.busy_timeout and system == "rapid" else {}
     settings |= options.settings
-    variant += f", {options.call:g} s and {options.pause:g} s between" * (options.call != LONG_CALL)
+    if options.call != LONG_CALL:
+        variant += f", {options.call:g} s and {options.pause:g} s between"
     variant += "".join(f", {name}={value}" for name, value in options.settings.items())
     plan = {"system": system, "seed": addresses[0], "seconds": options.seconds, "settings": settings}
     plan["long"] = options.call, options.pause

@@ -73,7 +73,7 @@ async def join_kinship(plan: dict[str, Any], counts: Counter[str]) -> AsyncItera
             await asyncio.sleep(0.05)
 
     address = plan["address"]
-    seeds = [plan["seed"]] * (address != plan["seed"])
+    seeds = [] if address == plan["seed"] else [plan["seed"]]
     config = kinship.Config.lan(name=address, bind=address, keys=[b"k" * 32], seeds=seeds)
     async with kinship.Cluster(config) as cluster, asyncio.TaskGroup() as group:
         group.create_task(watch())

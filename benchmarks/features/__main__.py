@@ -56,7 +56,7 @@ def main() -> int:
                     has_failed |= not found and checkout == HERE
                     for operation, seconds in found.items():
                         rows[operation, interface][checkout, size].append(1e6 * seconds)
-        header = [f"{size:,} {unit}" + f", {at.name}" * (at != HERE) for at, size in columns]
+        header = [f"{size:,} {unit}" + ("" if at == HERE else f", {at.name}") for at, size in columns]
         table = [
             [*key, *(f"{median(row[one]):,.1f}" if one in row else "failed" for one in columns)]
             for key, row in sorted(rows.items())

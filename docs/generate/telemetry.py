@@ -95,6 +95,6 @@ def _tabulate_counters(names: Iterable[str]) -> str:
 def _metrics() -> Iterator[tuple[str, ...]]:
     for metric in METRICS:
         labels = ",".join(map(label_of, metric.attributes))
-        name = metric.name.replace(".", "_") + "_total" * (metric.kind == "counter")
+        name = metric.name.replace(".", "_") + ("_total" if metric.kind == "counter" else "")
         name += f"{{{labels}}}" if labels else ""
         yield f"`{name}`", f"`{metric.name}`", metric.kind, f"{metric.description}."

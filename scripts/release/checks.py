@@ -12,7 +12,7 @@ class Check(NamedTuple):
 
 
 def _worlds(kind: str, count: int, minutes: int, options: str = "") -> Check:
-    command = f"make worlds KIND={kind} WORLDS={count}" + f' OPTIONS="{options}"' * bool(options)
+    command = f"make worlds KIND={kind} WORLDS={count}" + (f' OPTIONS="{options}"' if options else "")
     return Check(command, minutes, is_virtual=True)
 
 

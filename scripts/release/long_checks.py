@@ -53,7 +53,7 @@ def run(name: str, check: Check) -> bool:
         options = {"cwd": ROOT, "env": variables, "stdout": file, "stderr": file}
         print(time.strftime("%F %T"), check.command, file=file, flush=True)
         subprocess.call(["git", "describe", "--always", "--dirty"], **options)
-        command = ["nice", "-n", "19"] * check.is_virtual + shlex.split(check.command)
+        command = (["nice", "-n", "19"] if check.is_virtual else []) + shlex.split(check.command)
         has_passed = subprocess.call(command, **options) == 0
     outcome = "passed" if has_passed else "FAILED"
     log.rename(log.with_name(log.name.replace("unfinished", outcome)))

@@ -112,7 +112,8 @@ class LineWriter:
 
     def _write(self, data: bytes) -> bool:
         """Write whole lines, and return whether that has succeeded."""
-        data = b"\n" * self._is_in_line + data  # a line that was cut off must not spoil the next
+        if self._is_in_line:  # a line that was cut off must not spoil the next
+            data = b"\n" + data
         try:
             while data:
                 written = _write_some(self._descriptor, data)

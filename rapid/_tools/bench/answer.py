@@ -90,7 +90,8 @@ def _qualify(*cells: Cell) -> str:
     notes = [f"{cell.name}: {cell.trouble}" for cell in cells if cell.trouble]
     if all(cell.trouble == "all disturbed" for cell in cells):
         notes = ["all disturbed"]
-    notes += ["simulated"] * any(cell.runs[0].is_simulated for cell in cells)
+    if any(cell.runs[0].is_simulated for cell in cells):
+        notes.append("simulated")
     notes += ["not in turn"] * (len(cells) > 1 and not Pair(*cells).ran_in_turn)
     return f" [{'; '.join(notes)}]" if notes else ""
 

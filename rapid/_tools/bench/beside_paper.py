@@ -76,7 +76,9 @@ def _as_series(run: Run) -> Run:
 
     All options are dropped except the members per process and the slowdown of timers.
     """
-    notes = ["cold"] * (run.experiment == COLD) + [f"spread over {run.spread:g} s"] * bool(run.spread)
+    notes = ["cold"] if run.experiment == COLD else []
+    if run.spread:
+        notes.append(f"spread over {run.spread:g} s")
     notes += run.joining.list_notes()
     return replace(
         run,

@@ -79,7 +79,7 @@ class Pair(NamedTuple):
     @property
     def note(self) -> str:
         """The comparison's caveats as text, such as failed or disturbed runs."""
-        notes = ["simulated"] * self.after.runs[0].is_simulated
+        notes = ["simulated"] if self.after.runs[0].is_simulated else []
         if any(cell.failed for cell in self):
             notes.append(f"{self.after.failed} against {self.before.failed} failed")
         if disturbed := self.before.disturbed + self.after.disturbed:

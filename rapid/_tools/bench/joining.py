@@ -36,7 +36,8 @@ class Joining:
 
     def list_arguments(self) -> list[str]:
         """Return the arguments of ``rapid bench run`` that ask for this set-up."""
-        return [f"--seeds={self.seeds}"] * (self.seeds != 1) + ["--encrypt"] * self.encrypt
+        arguments = [] if self.seeds == 1 else [f"--seeds={self.seeds}"]
+        return [*arguments, "--encrypt"] if self.encrypt else arguments
 
     def list_rapid_options(self, voters: int) -> list[str]:
         """Return the options that the manual recommends for these seeds. With 0 ``voters``, all vote."""
@@ -47,4 +48,5 @@ class Joining:
     def list_notes(self) -> list[str]:
         """Return the words for each difference from the default."""
         seeds = {ALL: "all as seeds", WITNESS: "witness"}.get(str(self.seeds), f"{self.seeds} seeds")
-        return [seeds] * (self.seeds != 1) + ["encrypted"] * self.encrypt
+        notes = [] if self.seeds == 1 else [seeds]
+        return [*notes, "encrypted"] if self.encrypt else notes

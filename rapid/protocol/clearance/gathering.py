@@ -75,7 +75,8 @@ class Gathering:
         if self._is_restored and context.seeds:
             others = [seed for seed in context.seeds if seed != me]
             is_lowest = me == min(context.seeds)
-            embargo.awaited_seeds = (count_hosts(others, [me] * (me in context.seeds)) - is_lowest) // 2 + 1
+            listed = [me] if me in context.seeds else []
+            embargo.awaited_seeds = (count_hosts(others, listed) - is_lowest) // 2 + 1
         seeds = self._find_seeds(view)
         has_all = self._members and not self.find_missing(view)  # a provider's list may have shrunk
         needed = min(len(seeds), embargo.awaited_seeds) if has_all else embargo.awaited_seeds

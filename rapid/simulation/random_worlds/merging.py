@@ -32,7 +32,9 @@ class Merging(RandomWorld):
         )
         world = self.create_world(settings)
         self.fault = rng.choice(list(MERGING))
-        sizes = [rng.randint(1, 5), rng.randint(1, 7), *[rng.randint(1, 4)] * (rng.random() < 0.2)]
+        sizes = [rng.randint(1, 5), rng.randint(1, 7), rng.randint(1, 4)]
+        if rng.random() >= 0.2:
+            sizes.pop()
         names = "abc"[: len(sizes)]
         mergers = rng.choice(("abc", "abc", "abc", "a", "bc"))
         foreign = self.fault == "merge with other settings"

@@ -140,13 +140,15 @@ class Reseeding(RandomWorld):
         """Replace the first seed at a new address, which discovery gives from now on."""
         world, old = self.world, self.seeds[0]
         # a process without seeds cannot learn the new address, so nothing would relate it to a later cluster
-        way = self.rng.choice(("ends", "loses its machine", *["stays"] * self.first_has_seeds))
+        way = self.rng.choice(("ends", "loses its machine", *(["stays"] if self.first_has_seeds else [])))
         if way == "ends":
             self.end([old])
         elif way == "loses its machine":
             world.crash(old, silent=True)
         self.seeds[0] = Endpoint(f"n{len(world.hosts)}", 7400)
-        self.members = [self.add(self.seeds[0]), *self.members[1:], *[old] * (way == "stays")]
+        self.members = [self.add(self.seeds[0]), *self.members[1:]]
+        if way == "stays":
+            self.members.append(old)
         world.set_seeds(self.members[1:], self.seeds)
         self.start(self.members[:1])
 

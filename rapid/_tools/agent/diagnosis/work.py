@@ -40,7 +40,7 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
         elif report["sick"]:
             text = f"{me} fails its own check, and does no work: {report['sick']}."
             remedy = "Repair the service that it checks. The member resumes by itself."
-            yield Finding("sick", True, text, remedy, [me], [me] * (report["uptime"] < YOUNG))
+            yield Finding("sick", True, text, remedy, [me], [me] if report["uptime"] < YOUNG else [])
         elif report["state"] != "healthy" or not reason or report["warming_up"]:
             continue
         elif not report["work_blocked"] and not report["outranked_by"]:
@@ -48,7 +48,7 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
         elif not (report["outranked_by"] and len(facts.clusters) > 1):
             remedy = _advise_blocked(facts, report)
             may_pass = bool(report["outranked_by"] or report["witness"])  # its rival, or its pod, is ending
-            yield Finding("work_blocked", True, f"{me}: {reason}.", remedy, (), [me] * may_pass)
+            yield Finding("work_blocked", True, f"{me}: {reason}.", remedy, (), [me] if may_pass else [])
 
 
 def _advise_blocked(facts: Facts, report: Report) -> str:
