@@ -21,6 +21,14 @@ Together with the limits of the excuses, this bounds the stay of a dead member (
 
 Among fewer than K members, a slow minority can be most of one observer's subjects. There, late answers extend
 the timeouts only if they come from at least half of all members.
+
+The second half of a probe's timeout begins when the observer wakes, so its own stall fails no probe. A real
+member also answers probes before it handles other queued messages, although a simulated member does not.
+
+While messages queue, connections get more time to open, and a large cluster waits up to twelve times as long
+before a flood. It keeps doing so for a while after the queues have drained, because a flood would fill them
+again. Under load, the proposing member also waits longer for missing reports: an incomplete cut would split
+the votes, and the fallback takes ten times as many messages.
 """
 
 from collections import deque

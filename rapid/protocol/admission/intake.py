@@ -1,4 +1,9 @@
-"""Batches verified joiners while more keep arriving, so that one view admits them all."""
+"""Batches verified joiners while more keep arriving, so that one view admits them all.
+
+Each view discards the trees of sponsors, so the collector must not propose too early. The number of joiners
+is known late, so its waits also grow with the longest verification of the batch. That time is halved whenever
+the latest joiner is verified promptly, and a lone joiner never waits for it.
+"""
 
 from math import inf
 

@@ -1,4 +1,8 @@
-"""Probes joiners, so that an observer reports only those that it has reached."""
+"""Probes joiners, so that an observer reports only those that it has reached.
+
+An observer that lacks descriptors, ports or buffers for the probe asks the other observers to report on its
+rings, which they do only if they have reached the joiner.
+"""
 
 from collections.abc import Hashable, Sequence
 from heapq import heappop, heappush

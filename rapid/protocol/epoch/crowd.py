@@ -1,4 +1,12 @@
-"""The joiners that have asked this process for admission, and are not in its view yet."""
+"""The joiners that have asked this process for admission, and are not in its view yet.
+
+The first 16 joiners go to their observers. An observer that has a crowd, or observes as many joiners, before
+it has reported one adds that joiner to the crowd, because a view of only these would discard the trees of all
+others.
+
+If a crowd took over 2 s to gather, its seed treats further joiners as part of it, for four times that long. A
+seed that starts with the crowd announces its joiners to the founder, and passes them on.
+"""
 
 from collections.abc import Hashable, Iterable
 from math import inf

@@ -3,6 +3,11 @@
 Each join or leave gives members other observers, and a new observer needs several seconds to report a silent
 subject. In a steady stream, H observers would never report it in the same view. So voters keep probing their
 former subjects (``Monitor.configure``), and the first report holds the rings still while the others catch up.
+
+A voter probes a former subject for 20 intervals, and reports a faulty one as unreachable. Soon after a join
+or leave, any report holds further joins and leaves for up to two intervals. While any of them wait, the first
+voter asks the other observers. An observer that has never had an answer from the subject reports it after one
+more missed probe, unless that observer is busy.
 """
 
 from itertools import islice

@@ -6,6 +6,10 @@ connections, and all members at once would make K·N alerts.
 
 The observers' reports also made the voters propose alike, so that needs another rule: one voter at a time
 may propose requests, and the others adopt its choice. They still judge failures and joins themselves.
+
+A non-voter tells only the first voter. That voter proposes the requests and writes together once they pause,
+and the next voters follow in turn if it is silent. It waits longer for requests that have missed a view, and
+for all offers after a mass join.
 """
 
 from collections.abc import Collection

@@ -2,6 +2,10 @@
 
 An overload must end with its cause: within ``RECOVERY`` seconds every owner works again, and the members send
 no more than they did before. ``python -m tests.virtual.worlds spikes`` runs a range of seeds.
+
+A world has 12 to 60 members, which use a third of the two cores while idle. The spike is up to 10 s of load,
+delay or a wave of updates. Afterwards messages must fall back to 1.25 times their idle rate. A wave in a full
+mesh gets 60 s to recover, because each alert goes to every member.
 """
 
 from dataclasses import replace
@@ -13,7 +17,7 @@ from rapid.simulation.world import ANY
 from tests.protocol.lease.worlds import MARGIN
 
 RECOVERY = 30.0
-"""Seconds from the end of a spike until the cluster is calm (docs/internals/verification.md)."""
+"""Seconds from the end of a spike until the cluster is calm."""
 CALM = 4.0
 """Seconds for which the messages are counted, and for which all work must run."""
 MORE = 1.25

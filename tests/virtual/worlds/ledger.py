@@ -1,6 +1,29 @@
 """Records what the user's functions do, by true time, and checks the manual's promises against that.
 
 It reads nothing of the library but what a user gets: arguments, results, errors, tokens and log events.
+
+The worlds check these promises:
+
+- one owner: No two members work on an item at the same instant, even in different clusters. Without state
+  files, two clusters that were hidden from each other within the last 10 s are excepted.
+- token: Each new owner in a cluster has a higher token.
+- state, stale state: An owner restores what its direct predecessor saved, and no call runs before ``restore``
+  or after ``save``.
+- state arrives: A planned move saves the state, unless a fault comes first. A saved state reaches the next
+  owner, unless the sender, a receiver or the quorum fails.
+- calls are served, calls wait briefly: A call succeeds, unless a fault occurs during it. A move delays it by
+  at most a second more than the time to drain, save, transfer and restore.
+- call runs once, not executed: No call runs twice, and none that raised ``NotExecuted`` runs.
+- tick runs once: No tick starts twice, even in different clusters, unless these are hidden from each other or
+  their wall clocks are 2 s apart. ``at_least_once`` repeats a tick after a fault.
+- every tick, at least once: Each tick runs, or is logged as missed or interrupted. With ``at_least_once`` it
+  finishes. Each fault may lose one tick that was recorded but not yet started. Ticks are also lost between
+  the end of one cluster and the start of the next.
+- failover: After a crash, work resumes within 1.1 lease durations of the removal, whatever happens in other
+  contexts.
+- stays a member: A member is evicted only within 10 s of a fault that affects it or the quorum. The eviction
+  itself counts as part of that fault.
+- work resumes: Within 90 s of the last fault, all members agree and each item runs on its owner.
 """
 
 from collections import Counter, defaultdict
