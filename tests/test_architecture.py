@@ -435,7 +435,7 @@ def test_the_check_finds_an_upward_use_of_the_root(
     module: str, text: str, count: int, tmp_path: Path
 ) -> None:
     planted(tmp_path, cluster="", locking__block="", **{module: text})
-    root = "from rapid.cluster import Cluster\nfrom rapid.locking.block import locks"
+    root = "from rapid.cluster import Cluster\nfrom rapid.locking.context import locks"
     (tmp_path / "rapid" / "__init__.py").write_text(root)
     assert len(upward_uses_of_the_root(Sources(tmp_path / "rapid"))) == count
 

@@ -7,11 +7,11 @@ from typing import Any, Self
 from rapid._base.callables import require_function
 from rapid._base.concurrency.waiting import Event
 from rapid.blocking.member import Cluster, unwrap
-from rapid.blocking.work import ThreadBlock, on_thread
+from rapid.blocking.work import ThreadContext, on_thread
 from rapid.durations import Duration
 from rapid.errors import CallError
 from rapid.overlay.member import Endpoint, Member
-lazy from rapid._features.messaging import block
+lazy from rapid._features.messaging import context
 
 
 class messages:  # noqa: N801 - it reads like a function: with blocking.messages(...)
@@ -33,8 +33,8 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
     ) -> None:
         member, self._has_entered = unwrap(cluster), Event()
         handler, on_loss = self._wrap("handle", handle, 2), self._wrap("missed", missed, 0)
-        self._messages = block.messages(member, name, handler, missed=on_loss, queue_limit=queue_limit)
-        self._block = ThreadBlock(member, self._messages)
+        self._messages = context.messages(member, name, handler, missed=on_loss, queue_limit=queue_limit)
+        self._context = ThreadContext(member, self._messages)
 
     def _wrap(self, field: str, function: Callable[..., object] | None, count: int) -> Any:
         """Return an async function that calls ``function`` on a thread, once ``with`` has bound its name."""
@@ -50,14 +50,14 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
 
     def __enter__(self) -> Self:
         try:
-            self._block.__enter__()
+            self._context.__enter__()
             return self
         finally:
             self._has_entered.set()
 
     def __exit__(self, *exception: Any) -> None:
         """Send what was published, and wait for the handlers. Nothing happens in a forked child."""
-        self._block.__exit__(*exception)
+        self._context.__exit__(*exception)
 
     @property
     def members(self) -> tuple[Member, ...]:
@@ -70,14 +70,14 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
 
     def flush(self, timeout: Duration | None = 10.0) -> None:
         """As :meth:`rapid.messages.flush`."""
-        self._block._call(lambda: self._messages.flush(timeout))
+        self._context._call(lambda: self._messages.flush(timeout))
 
     def call(self, member: Member | Endpoint | str, payload: bytes, timeout: Duration | None = 10.0) -> bytes:
         """As :meth:`rapid.messages.call`."""
-        return self._block._call(lambda: self._messages.call(member, payload, timeout))
+        return self._context._call(lambda: self._messages.call(member, payload, timeout))
 
     def gather(
         self, payload: bytes, timeout: Duration | None = 10.0, *, members: Iterable[Member] | None = None
     ) -> dict[Member, bytes | CallError]:
         """As :meth:`rapid.messages.gather`."""
-        return self._block._call(lambda: self._messages.gather(payload, timeout, members=members))
+        return self._context._call(lambda: self._messages.gather(payload, timeout, members=members))

@@ -157,7 +157,7 @@ async def _serve(
             # until here the agent's own handlers have ended the join at a signal
             _handle_signals(_numbers(PASSED_ON), runner.send_signal)
             _handle_signals(_numbers(STOPPING), runner.stop)
-            async with runner.block:
+            async with runner.context:
                 await _wait_for_either(member, runner.finished)
     finally:
         member.cancel()

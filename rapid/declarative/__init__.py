@@ -12,7 +12,7 @@ from rapid.declarative.placed import Placed
 from rapid.errors import MissingExtraError
 
 if TYPE_CHECKING:
-    from rapid.declarative.block import placed_shards
+    from rapid.declarative.context import placed_shards
     from rapid.declarative.model import Model
     from rapid.declarative.placement import Placement
     from rapid.declarative.plan import Move, Objective, Plan
@@ -23,7 +23,7 @@ else:
         "Move": "plan",
         "Objective": "plan",
         "Plan": "plan",
-        "placed_shards": "block",
+        "placed_shards": "context",
     }
 
     def __getattr__(name: str) -> object:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from rapid._base.values import named_in
-from rapid._features.work.thread_calls import keep_block_open
+from rapid._features.work.thread_calls import keep_context_open
 from rapid._member.runtime.services.lease_rules import is_idle
 from rapid.declarative.connections import Connection, adapt
 from rapid.declarative.database import Database, quoted
@@ -131,7 +131,7 @@ class Placement:
     @contextmanager
     def _transaction(self, token: FencingToken) -> Iterator[Database]:
         decided = sorted(table.name for table in self._model._tables.values() if table.decisions)
-        with keep_block_open(token) as is_open:
+        with keep_context_open(token) as is_open:
             if not is_open:
                 raise Superseded(
                     f"the token of view {token.version} is no longer valid, because its singleton has ended"

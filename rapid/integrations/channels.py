@@ -8,7 +8,7 @@ from typing import Any
 import rapid
 from rapid._base.arguments import require_whole
 from rapid._base.log import log
-from rapid._features.messaging.block import require_name
+from rapid._features.messaging.context import require_name
 from rapid._member.process.clock import clock
 from rapid._member.process.environment import environment
 from rapid.durations import Duration, require_seconds

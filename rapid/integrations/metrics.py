@@ -67,8 +67,8 @@ def _of_work(field: str, unit: str, description: str) -> Metric:
     def read(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
         # summed, because plain singletons may share a name, and series must be unique
         totals: Counter[tuple[str, str]] = Counter()
-        for block in cluster.work:
-            totals[block.kind, block.name] += getattr(block, field)
+        for context in cluster.work:
+            totals[context.kind, context.name] += getattr(context, field)
         return ((total, key) for key, total in totals.items())
 
     return Metric(

@@ -10,7 +10,7 @@ from rapid._base.arguments import require_bool
 from rapid._base.callables import require_function
 from rapid._base.concurrency.calling import attempt_apart
 from rapid._base.concurrency.mailbox import Mailbox
-from rapid._features.messaging.block import require_name
+from rapid._features.messaging.context import require_name
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.topic import GivenCluster, Topic
 
@@ -30,20 +30,20 @@ class _Inbox:
 
     def __init__(self) -> None:
         self._server = Mailbox(asyncio.get_running_loop())
-        self._block: Mailbox | None = None
+        self._mailbox: Mailbox | None = None
         self._queue: asyncio.Queue[bytes | None] = asyncio.Queue()
         self._room = asyncio.Semaphore(_HANDED_OVER)
 
     async def put(self, payload: bytes | None) -> None:
-        self._block = self._block or Mailbox(asyncio.get_running_loop())
+        self._mailbox = self._mailbox or Mailbox(asyncio.get_running_loop())
         await self._room.acquire()
         if not self._server.post(self._queue.put_nowait, payload):  # the server has ended
             self._room.release()
 
     async def get(self) -> bytes | None:
         payload = await self._queue.get()
-        assert self._block is not None, "put() has run"
-        self._block.post(self._room.release)
+        assert self._mailbox is not None, "put() has run"
+        self._mailbox.post(self._room.release)
         return payload
 
 

@@ -24,7 +24,7 @@ from rapid._base.concurrency.threads import start_loop
 from rapid._base.concurrency.waiting import wait_for_result
 from rapid._base.log import flushed, log
 from rapid._base.log_thread import FLUSH_TIMEOUT
-from rapid._features.messaging.block import Handler
+from rapid._features.messaging.context import Handler
 from rapid._member.process.clock import clock
 from rapid._member.process.environment import environment
 from rapid._member.runtime.services.process import is_forked
@@ -166,14 +166,14 @@ class Topic:
         if (now := clock()) < self._warned.get(outcome.has_listeners, -inf) + WARNING_INTERVAL:
             return
         self._warned[outcome.has_listeners] = now
-        block = f"messages({self._name!r})"
+        context = f"messages({self._name!r})"
         if outcome.has_listeners:
             log.report(
-                logging.WARNING, "a message was not confirmed in time", block=block, peer=outcome.silent[0]
+                logging.WARNING, "a message was not confirmed in time", block=context, peer=outcome.silent[0]
             )
         else:
             reason = f"no worker listens in {outcome.where}"
-            log.report(logging.WARNING, "a message has reached nobody", block=block, reason=reason)
+            log.report(logging.WARNING, "a message has reached nobody", block=context, reason=reason)
         if (written := flushed()) is not None:  # the process may end without flushing its log
             await asyncio.wait([asyncio.wrap_future(written)], timeout=FLUSH_TIMEOUT)
 

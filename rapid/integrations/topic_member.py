@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, suppress
 from typing import NamedTuple
 
 import rapid
-from rapid._features.messaging.block import Handler
+from rapid._features.messaging.context import Handler
 from rapid._features.messaging.peer import CONFIRMED, UNCONFIRMED
 from rapid._member.runtime.services import Services, services_of
 from rapid._member.runtime.services.setup import DirectoryReader, Setup
@@ -193,8 +193,8 @@ class TopicMember:
                 # once.
                 await (self._started if self._sender is None else stack).enter_async_context(cluster)
                 self._kept = cluster if self._sender is None else None
-            block = rapid.messages(cluster, self._name, handle if listens else None, missed=self._missed)
-            self.peers, self.is_listening = await stack.enter_async_context(block), listens
+            context = rapid.messages(cluster, self._name, handle if listens else None, missed=self._missed)
+            self.peers, self.is_listening = await stack.enter_async_context(context), listens
             entered.set_result(None)
             try:
                 await (asyncio.Future() if self._sender is None else self._await_staleness(cluster))

@@ -20,7 +20,7 @@ from unittest import mock
 
 import rapid
 import rapid.discovery
-from rapid._features.scheduling.block import read_clock
+from rapid._features.scheduling.context import read_clock
 from rapid._member.runtime.state_file import StateFile
 from rapid._member.ticks.rules import SECOND
 from rapid.declarative import Placed, Placement, placed_shards
@@ -165,7 +165,7 @@ async def write_work(folder):
 
     with (
         tempfile.TemporaryDirectory() as scratch,
-        mock.patch("rapid._features.scheduling.block.read_clock", read_earlier_clock),
+        mock.patch("rapid._features.scheduling.context.read_clock", read_earlier_clock),
     ):
         with closing(sqlite3.connect(f"{scratch}/shards.sqlite")) as db:
             db.executescript(SCHEMA)

@@ -18,15 +18,15 @@ class LockOffer:
 
     Args:
         services: The member.
-        block: The registered context.
+        context: The registered context.
         name: The name of its singleton.
         follow: Called with each view that shows the offer, and with None for any other view.
     """
 
     def __init__(
-        self, services: Services, block: Work, name: str, follow: Callable[[View | None], None]
+        self, services: Services, context: Work, name: str, follow: Callable[[View | None], None]
     ) -> None:
-        self._services, self._block, self._follow = services, block, follow
+        self._services, self._context, self._follow = services, context, follow
         # otherwise like the singleton's own offer, so that the member announces only one of them
         self._offer = Offer("singleton", name, float(services.settings.lease), active=False, weight=1.0)
         self._view: View | None = None
@@ -44,10 +44,10 @@ class LockOffer:
 
         Doing so early, together with the offer to be the grantor, saves a view change.
         """
-        self._services.lease.offer(self._block, None)
+        self._services.lease.offer(self._context, None)
 
     def _announce(self) -> None:
-        self._announced: Future[View] = self._services.lease.offer(self._block, self._offer)
+        self._announced: Future[View] = self._services.lease.offer(self._context, self._offer)
         # no view follows if the last one has an equal offer already
         self._announced.add_done_callback(lambda _: self._services.call(self._pass_on))
 

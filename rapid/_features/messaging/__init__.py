@@ -1,5 +1,5 @@
 """Messages between members: calls to one, calls to all, and published messages.
 
 A *listener* is a member whose ``rapid.messages`` context has a handler. A *gap* is a possible loss of
-messages, for which the listener's ``missed`` is called. Names and log events say `block` for a context.
+messages, for which the listener's ``missed`` is called.
 """

@@ -1,7 +1,7 @@
 """Counts what a member has published under each name, for as long as that member runs.
 
-A block that has ended cannot reveal that its last messages were lost. So listeners ask the ledger, which runs
-on the library's thread.
+A context that has ended cannot reveal that its last messages were lost. So listeners ask the ledger, which
+runs on the library's thread.
 """
 
 import asyncio

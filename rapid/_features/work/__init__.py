@@ -1,7 +1,7 @@
 """Exclusive work: singletons and shards, each running on one member at a time.
 
-Names and log events say `block` for what the manual calls a context, such as ``async with rapid.shards()``. A
+A *context* is one ``async with rapid.shards()`` or the like; its key in log events and JSON is `block`. A
 *term* is the period for which one member owns one item. An *assignment table* maps each item to its owner.
 
-Read :mod:`.block`, :mod:`.supervisor`, :mod:`.term` and :mod:`.guard` in this order.
+Read :mod:`.context`, :mod:`.supervisor`, :mod:`.term` and :mod:`.guard` in this order.
 """

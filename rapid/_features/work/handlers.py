@@ -11,7 +11,7 @@ from rapid._member.process.clock import clock
 from rapid.errors import LeaseLost
 from rapid.views.hashing import RingKey
 lazy from rapid._features.work.reporter import Reporter
-lazy from rapid._features.work.state import BlockState
+lazy from rapid._features.work.state import ContextState
 lazy from rapid._features.work.term import Term
 lazy from rapid._member.runtime.services.calls import Payload
 lazy from rapid.overlay.member import Endpoint
@@ -24,7 +24,7 @@ class Handlers[Key: RingKey]:
     """Answers calls to the items that this member owns, by running the application's ``handle``.
 
     Args:
-        block: The state of the context.
+        context: The state of the context.
         reporter: Reports the handler's errors.
         terms: The terms of the owned items.
         lost: The newest unfinished term of each item that has moved away, by the item's id on the wire.
@@ -32,60 +32,60 @@ class Handlers[Key: RingKey]:
 
     def __init__(
         self,
-        block: BlockState[Key],
+        context: ContextState[Key],
         reporter: Reporter,
         terms: Mapping[Key, Term[Key]],
         lost: Mapping[bytes, Term[Key]],
     ) -> None:
-        self._block = block
+        self._context = context
         self._reporter = reporter
         self._terms = terms
         self._lost = lost
 
     def serve(self) -> Callable[[], None]:
         """Start serving calls, and return a function that stops serving them."""
-        job = self._block.job
+        job = self._context.job
         if job.handle is None:
             return lambda: None
         service = call_service(job.kind, job.name)
-        return self._block.services.calls.serve_uncopied(service, self._answer, self._describe)
+        return self._context.services.calls.serve_uncopied(service, self._answer, self._describe)
 
     def _describe(self, data: Payload) -> str:
-        name, job = Request.read_name(data), self._block.job
-        item = term.item if (term := self._lost.get(name)) else self._block.owned.get(name)
+        name, job = Request.read_name(data), self._context.job
+        item = term.item if (term := self._lost.get(name)) else self._context.owned.get(name)
         return f"shard {item!r} of {job}" if job.kind == "shards" and item is not None else str(job)
 
     async def _answer(self, sender: Endpoint, data: Payload) -> bytes:
-        block, request = self._block, Request.decode(data)
-        if block.budget.defers_calls and request.origin is None and sender != block.services.endpoint:
+        context, request = self._context, Request.decode(data)
+        if context.budget.defers_calls and request.origin is None and sender != context.services.endpoint:
             return NOT_READY  # the caller tries again, here or at the next owner
 
         def is_decided() -> bool:
-            is_current = block.view is None or block.view.version >= request.version
-            return self._find_term(request) is not None or (is_current and request.name not in block.owned)
+            is_current = context.view is None or context.view.version >= request.version
+            return self._find_term(request) is not None or (is_current and request.name not in context.owned)
 
         if (term := self._find_term(request)) is None:
-            await block.ready.until(is_decided, clock() + min(HOLD, request.hold))
+            await context.ready.until(is_decided, clock() + min(HOLD, request.hold))
             if (term := self._find_term(request)) is None:
                 return NOT_READY
-        origin = request.origin or Origin(block.token.version)
+        origin = request.origin or Origin(context.token.version)
         with isolate():
             return await self._run_handler(term, request.payload, origin, sender)
 
     def _find_term(self, request: Request) -> Term[Key] | None:
         """Return the term (this member's ownership of the item) that can serve a request now, if any."""
-        block = self._block
-        item = block.owned.get(request.name)
-        if item is not None and (term := self._terms.get(item)) and term.serving and block.has_lease:
+        context = self._context
+        item = context.owned.get(request.name)
+        if item is not None and (term := self._terms.get(item)) and term.serving and context.has_lease:
             return term
         if request.origin and (term := self._lost.get(request.name)) and term.takes_nested(request.origin):
             return term
         return None
 
     async def _run_handler(self, term: Term[Key], payload: bytes, origin: Origin, sender: Endpoint) -> bytes:
-        task, handle = asyncio.current_task(), self._block.job.handle
+        task, handle = asyncio.current_task(), self._context.job.handle
         assert task is not None, "each request has a task"
-        assert handle is not None, "only a block with a handler takes calls"
+        assert handle is not None, "only a context with a handler takes calls"
         term.tasks[task] = False
         term.calls[task], term.callers[task] = origin, sender
         try:

@@ -12,7 +12,7 @@ from rapid._member.runtime.services.stop import POLL
 from rapid.errors import LeaseLost
 from rapid.views.hashing import RingKey
 lazy from rapid._features.work.reporter import Reporter
-lazy from rapid._features.work.state import BlockState
+lazy from rapid._features.work.state import ContextState
 lazy from rapid._features.work.term import Term
 lazy from rapid._features.work.transfer import Transfers
 
@@ -20,14 +20,14 @@ lazy from rapid._features.work.transfer import Transfers
 class HandOff[Key: RingKey]:
     """Hands off the items that a view has moved to another member: drains, saves and sends each one."""
 
-    def __init__(self, block: BlockState[Key], reporter: Reporter, transfers: Transfers[Key]) -> None:
-        self._block = block
+    def __init__(self, context: ContextState[Key], reporter: Reporter, transfers: Transfers[Key]) -> None:
+        self._context = context
         self._reporter = reporter
         self._transfers = transfers
 
     async def run(self, term: Term[Key], deadline: float) -> None:
         """Hand off one item. Its running calls must finish by the deadline; ``drain`` has its own time."""
-        job = self._block.job
+        job = self._context.job
         if term.started and term.restored:
             if not await self._finish_calls(term, deadline, hurries=True):
                 self._reporter.drain_cut(term.item, timed_out=clock() >= deadline, calls=True)
@@ -56,10 +56,10 @@ class HandOff[Key: RingKey]:
 
     async def _wait_while_staying(self, term: Term[Key], task: asyncio.Task[None]) -> None:
         """Wait for a task as long as the lease lasts, until the context exits or the member is sick."""
-        block = self._block
-        task.add_done_callback(lambda _: block.changed.fire())
-        while block.stays and not task.done() and (end := term.lease_end() - block.margin) > clock():
-            await block.changed.until(lambda: task.done() or not block.stays, end)
+        context = self._context
+        task.add_done_callback(lambda _: context.changed.fire())
+        while context.stays and not task.done() and (end := term.lease_end() - context.margin) > clock():
+            await context.changed.until(lambda: task.done() or not context.stays, end)
 
     async def _finish_calls(self, term: Term[Key], deadline: float, *, hurries: bool = False) -> bool:
         """Wait for an item's running calls, and new nested ones; return whether all finished in time.
@@ -67,17 +67,17 @@ class HandOff[Key: RingKey]:
         An exit waits only for clients and callers in the view, and if it ``hurries``, only within its budget.
         A thread gets that time even without its caller, because it would run on beside the next owner.
         """
-        block, began = self._block, clock()
+        context, began = self._context, clock()
         while calls := [call for call in term.calls if not term.tasks[call]]:
-            end = min(deadline, term.lease_end() - block.margin)
+            end = min(deadline, term.lease_end() - context.margin)
             if hurries:
-                budget = min(max(began, block.exit_began) + block.budget.call_time, block.exit_deadline)
-                end = min(end, budget + block.job.overtime)
-            view = block.services.require_view()
-            is_wanted = block.exit_began == inf or any(
+                budget = min(max(began, context.exit_began) + context.budget.call_time, context.exit_deadline)
+                end = min(end, budget + context.job.overtime)
+            view = context.services.require_view()
+            is_wanted = context.exit_began == inf or any(
                 find_caller(view, term.callers[call]) for call in calls
             )
-            if not (is_wanted or block.job.handles_on_threads) or (left := end - clock()) <= 0:
+            if not (is_wanted or context.job.handles_on_threads) or (left := end - clock()) <= 0:
                 return False
             await asyncio.wait(calls, timeout=min(left, POLL))
         return term.started
@@ -86,7 +86,7 @@ class HandOff[Key: RingKey]:
         """Wait for tasks, and return whether all finished, uncancelled, within the deadline and the lease."""
         pending = set(tasks)
         while pending:
-            left = min(deadline, term.lease_end() - self._block.margin) - clock()
+            left = min(deadline, term.lease_end() - self._context.margin) - clock()
             if left <= 0:
                 return False
             _, pending = await asyncio.wait(pending, timeout=left)
@@ -102,7 +102,7 @@ class HandOff[Key: RingKey]:
 
     async def _save(self, term: Term[Key], save: Callable[..., Any]) -> None:
         """Call the application's ``save`` and store the result in ``term.saved``, or report the failure."""
-        block, loss = self._block, term.loss
+        context, loss = self._context, term.loss
         assert loss is not None, "the item was lost"
 
         async def call() -> None:
@@ -113,14 +113,16 @@ class HandOff[Key: RingKey]:
                 self._reporter.save_failed(term.item, error)
 
         def has_lease() -> bool:
-            return term.lease.remaining > block.margin
+            return term.lease.remaining > context.margin
 
-        while not (has_lease() or block.is_cut_off):
+        while not (has_lease() or context.is_cut_off):
             # a late renewal is worth the wait, but blocked work may need an operator
-            deadline = block.exit_deadline + block.job.overtime if block.services.is_work_blocked else inf
+            deadline = (
+                context.exit_deadline + context.job.overtime if context.services.is_work_blocked else inf
+            )
             if (left := min(loss.limit, deadline) - clock()) <= 0:
                 break
-            await block.changed.wait(left)
+            await context.changed.wait(left)
         if not has_lease() or not await self._wait(term, [term.spawn(call())], inf):
             term.interrupt()
             self._reporter.state_lost(term.item, "the lease or handoff_timeout expired before save finished")

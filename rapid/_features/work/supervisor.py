@@ -34,7 +34,7 @@ from rapid._features.work.holders import Holders
 from rapid._features.work.job import ABANDON_AFTER
 from rapid._features.work.placed_changes import Place, PlacedChanges
 from rapid._features.work.reporter import Reporter
-from rapid._features.work.state import END_BEFORE, BlockState
+from rapid._features.work.state import END_BEFORE, ContextState
 from rapid._features.work.steps import intercept_steps, start_task
 from rapid._features.work.term import End, Term
 from rapid._features.work.transfer import Reply, Transfers
@@ -85,7 +85,7 @@ class Supervisor[Key: RingKey]:
         assignment: Assignment[Key] | Place[Key],
         offer: Offer | None,
     ) -> None:
-        self.state = state = BlockState(services, self, job, offer)
+        self.state = state = ContextState(services, self, job, offer)
         self._member_lease = services.lease
         self._job = job
         self.assignment = assignment
@@ -125,7 +125,7 @@ class Supervisor[Key: RingKey]:
         self._changes: Changes | PlacedChanges[Key] = state.services.changes(first=True)
         if not isinstance(assignment, Assignment):
             self._changes = PlacedChanges(self._changes, assignment, self._job, self._reporter)
-        member_lease.register_block(self)
+        member_lease.register_context(self)
         if state.needs_lease:
             member_lease.acquire(self)
         if self.offer is not None:
@@ -426,7 +426,7 @@ class Supervisor[Key: RingKey]:
                 self._member_lease.release(self, view.cluster_id, view.version)
 
     def _spawn(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[None]:
-        task = start_task(self.state.loop, coroutine, self.state.context.copy())
+        task = start_task(self.state.loop, coroutine, self.state.variables.copy())
         self._helpers[task] = None
         task.add_done_callback(self._on_helper_ended)
         return task
@@ -485,12 +485,12 @@ class Supervisor[Key: RingKey]:
         state.offer = state.offer._replace(active=False)
         # without items the withdrawal can wait, unless other contexts of a leaving member depend on it
         has_other_offers = (
-            self._leaves and sum(block.offer is not None for block in self._member_lease.blocks) > 1
+            self._leaves and sum(context.offer is not None for context in self._member_lease.contexts) > 1
         )
         if not (state.needs_lease and (state.owned or self._ending or has_other_offers)):
             return False
         announced = state.announce()
-        if self._member_lease.has_many_blocks and self._job.save is None and not self._leaves:
+        if self._member_lease.has_many_contexts and self._job.save is None and not self._leaves:
             return False  # contexts exit one after the other, and each would wait for a view of its own
         announced.add_done_callback(lambda _: state.call_soon(state.changed.fire))
 
@@ -547,7 +547,7 @@ class Supervisor[Key: RingKey]:
         elif self.offer is not None:
             self.state.announce()  # only now, since without a lease the next owner does not wait
         self._reporter.stop()
-        self._member_lease.unregister_block(self)
+        self._member_lease.unregister_context(self)
         self.state.budget.end_exit()
         self.ended.set_result(None)
 

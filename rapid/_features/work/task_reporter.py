@@ -18,9 +18,9 @@ PROCESS_WIDE = (
 class TaskReporter:
     """Reports tasks that outlive one context's exclusive work, even when logging is not configured."""
 
-    def __init__(self, services: Services, block: str) -> None:
+    def __init__(self, services: Services, context: str) -> None:
         self._services = services
-        self._block = block
+        self._context = context
         self._has_strays = self._has_late_tasks = False
         self._cancelled_from: set[str] = set()
         self._survived_at: dict[str, float] = {}
@@ -85,4 +85,4 @@ class TaskReporter:
             )
 
     def _about(self, item: object, task: Task) -> BoundLog:
-        return BoundLog(block=self._block, item=str(item), task=repr(task))
+        return BoundLog(block=self._context, item=str(item), task=repr(task))

@@ -53,7 +53,7 @@ _current: ContextVar[ThreadCalls | None] = ContextVar("rapid.thread_calls", defa
 
 
 @contextmanager
-def keep_block_open(token: FencingToken) -> Iterator[bool]:
+def keep_context_open(token: FencingToken) -> Iterator[bool]:
     """Keep the calling singleton's context from exiting until the ``with`` block ends.
 
     Yield False if the context that had this fencing token has already exited.

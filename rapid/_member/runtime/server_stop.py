@@ -70,10 +70,10 @@ class ServerStop:
         if self._feed.departs:
             return
         log.info("the member hands off its work and its vote before its server has stopped")
-        for block in self._run.lease.blocks:
+        for context in self._run.lease.contexts:
             # the last requests may need a lock, also if no other member stays to grant it
-            if block.offer is not None and not block.offer.name.startswith(LOCKS_PREFIX):
-                block.retire()
+            if context.offer is not None and not context.offer.name.startswith(LOCKS_PREFIX):
+                context.retire()
         # on a StateError, the member has failed, and has logged why
         with suppress(StateError), closing(self._services.changes()) as changes:
             async for change in changes:
@@ -98,6 +98,6 @@ class ServerStop:
 
     def _is_last_grantor(self, view: View) -> bool:
         me = self._services.endpoint
-        offers = (block.offer for block in self._run.lease.blocks if block.offer is not None)
+        offers = (context.offer for context in self._run.lease.contexts if context.offer is not None)
         names = (offer.name for offer in offers if offer.name.startswith(LOCKS_PREFIX))
         return any(set(view.offering("singleton", name).endpoints) <= {me} for name in names)

@@ -46,17 +46,17 @@ class Workers:
                 self.add(endpoint, offers)
             for (kind, name), endpoint in before.items():
                 if (kind, name) not in self._offered:
-                    block = {"kind": kind, "name": name, "endpoint": str(endpoint), "t": time.time()}
-                    self._abandoned[kind, name] = block
+                    context = {"kind": kind, "name": name, "endpoint": str(endpoint), "t": time.time()}
+                    self._abandoned[kind, name] = context
 
-    def add(self, endpoint: Endpoint, blocks: Iterable[Offer | WorkStatus]) -> None:
+    def add(self, endpoint: Endpoint, contexts: Iterable[Offer | WorkStatus]) -> None:
         """Record that a member has entered these contexts."""
         with self._lock:
-            for block in blocks:
-                if block.kind == "locks" or block.name.startswith(LOCKS_PREFIX):
+            for context in contexts:
+                if context.kind == "locks" or context.name.startswith(LOCKS_PREFIX):
                     continue  # nobody waits for a lock once no member has the context
-                self._offered[block.kind, block.name] = endpoint
-                self._abandoned.pop((block.kind, block.name), None)
+                self._offered[context.kind, context.name] = endpoint
+                self._abandoned.pop((context.kind, context.name), None)
 
 
 class WorkSurvey:
@@ -78,11 +78,11 @@ class WorkSurvey:
             if view is not self._view or search != self._search or clock() >= self._expires:
                 found = await self._survey(search)
                 self._answer = {
-                    str(endpoint): None if blocks is None else [asdict(block) for block in blocks]
-                    for endpoint, blocks in found.items()
+                    str(endpoint): None if contexts is None else [asdict(context) for context in contexts]
+                    for endpoint, contexts in found.items()
                 }
                 if view is self._workers.view:  # an older answer would revive work that has gone since
-                    for endpoint, blocks in found.items():
-                        self._workers.add(endpoint, blocks or ())
+                    for endpoint, contexts in found.items():
+                        self._workers.add(endpoint, contexts or ())
                 self._view, self._search, self._expires = view, search, clock() + REUSED
             return self._answer

@@ -410,7 +410,7 @@ def answer_any_session(real):
 
 
 def announce_nothing(self):
-    self._announced = self._services.lease.offer(self._block, None)
+    self._announced = self._services.lease.offer(self._context, None)
 
 
 def forget_only_peers(real):

@@ -33,7 +33,7 @@ async def test_no_handler_runs_before_a_slow_entry_has_ended(network, kind):
 
 
 def test_no_handler_on_a_thread_runs_before_the_entry_has_returned(monkeypatch):
-    seen, greet, enter = queue.SimpleQueue(), Exchange.greet, blocking.work.ThreadBlock.__enter__
+    seen, greet, enter = queue.SimpleQueue(), Exchange.greet, blocking.work.ThreadContext.__enter__
     is_handled = threading.Event()
 
     async def greet_and_receive(exchange, seconds):
@@ -51,7 +51,7 @@ def test_no_handler_on_a_thread_runs_before_the_entry_has_returned(monkeypatch):
         return payload
 
     monkeypatch.setattr(Exchange, "greet", greet_and_receive)
-    monkeypatch.setattr(blocking.work.ThreadBlock, "__enter__", enter_slowly)
+    monkeypatch.setattr(blocking.work.ThreadContext, "__enter__", enter_slowly)
     with blocking.Cluster("127.0.0.1:0") as member, blocking.messages(member, "topic", handle) as peers:
         assert seen.get(timeout=30) == b"echo"
 

@@ -97,12 +97,12 @@ class SameOffers(Mapping):
         self._endpoints, self._lease = view.endpoints, lease
 
     def __getitem__(self, endpoint: Endpoint) -> tuple[Offer, ...]:
-        blocks = self._lease.blocks  # without a hand-off time, since nobody is there to receive an item
+        blocks = self._lease.contexts  # without a hand-off time, since nobody is there to receive an item
         offers = (block.offer for block in blocks if block.offer)
         return tuple(one._replace(active=True, handoff=0.0, weight=UNSTATED) for one in offers)
 
     def __iter__(self) -> Iterator[Endpoint]:
-        return iter(self._endpoints if any(block.offer for block in self._lease.blocks) else ())
+        return iter(self._endpoints if any(block.offer for block in self._lease.contexts) else ())
 
     def __len__(self) -> int:
         return sum(1 for _ in self)

@@ -347,7 +347,7 @@ async def test_work_that_swallows_a_lapse_makes_way_for_its_restart(network):
     member, *_ = await network.start(3, settings=rapid.Settings.lan(lease=20.0))
     async with rapid.shards(member, 1, run, name=""):
         await network.until(lambda: runs)
-        (term,) = services_of(member).lease.blocks[0].running()
+        (term,) = services_of(member).lease.contexts[0].running()
         term.lapse()  # as at the margin of a lease whose renewal is on its way
         await network.until(lambda: len(runs) == 2, timeout=30)
     assert not member.stats["exclusive_overruns"]

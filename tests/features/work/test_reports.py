@@ -137,7 +137,7 @@ async def test_failures_of_many_shards_are_all_counted_and_logged_in_part(stage)
         async with rapid.shards(stage, 100, run, name="", retry=1000):
             stage.renew(1, 90.0)
             await until(lambda: len(stage.counts) == 100)
-            assert stage.lease.blocks[0].status().failing == 100
+            assert stage.lease.contexts[0].status().failing == 100
     assert [log["event"] for log in logs[:-1]] == ["a shard failed and is run again"] * 10
     assert [bool(log.get("exc_info")) for log in logs[:-1]] == [True] * 10
     assert logs[-1]["records"] == 90

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import rapid
-from rapid._features.scheduling import block as schedule
+from rapid._features.scheduling import context as schedule
 from rapid._features.work import guard
 from rapid._features.work.handoff import HandOff
 from rapid._features.work.supervisor import Supervisor

@@ -17,9 +17,9 @@ INTERVAL = 1.0
 class LoopWatch:
     """Reports in the member's status when the calling event loop hangs. Checks from the library's thread."""
 
-    def __init__(self, services: Services, block: str) -> None:
-        self._services, self._block = services, block
-        self._loop, self._context = asyncio.get_running_loop(), copy_context()
+    def __init__(self, services: Services, context: str) -> None:
+        self._services, self._context = services, context
+        self._loop, self._variables = asyncio.get_running_loop(), copy_context()
         self._unanswered = 0
         """The consecutive checks that the loop has not answered. A suspended process makes no checks."""
         self._is_hung = self._is_stopped = False
@@ -36,17 +36,19 @@ class LoopWatch:
             return
         if not self._unanswered:
             try:
-                self._loop.call_soon_threadsafe(services.call, self._on_answer, context=self._context.copy())
+                self._loop.call_soon_threadsafe(
+                    services.call, self._on_answer, context=self._variables.copy()
+                )
             except RuntimeError:  # the loop is closed
                 return
         elif not self._is_hung and self._unanswered * INTERVAL >= HUNG_AFTER and not self._has_own_limit():
             self._is_hung = True
             services.count("event_loop_hangs")
-            services.report_hang(self, f"the event loop of {self._block} does not respond")
+            services.report_hang(self, f"the event loop of {self._context} does not respond")
             log.report(
                 ERROR,
                 "the event loop of a block does not respond: its work stands still",
-                block=self._block,
+                block=self._context,
                 seconds=HUNG_AFTER,
                 move_when_hung=False,
             )
@@ -58,9 +60,11 @@ class LoopWatch:
         if self._is_hung:
             self._is_hung = False
             self._services.report_hang(self, None)
-            log.report(WARNING, "the event loop of a block responds again", block=self._block)
+            log.report(WARNING, "the event loop of a block responds again", block=self._context)
 
     def _has_own_limit(self) -> bool:
         """Return whether the member runs a singleton or shards, which have their own timeout for a hang."""
-        blocks = (work.status() for work in self._services.lease.work)
-        return any(block.kind != "locks" and not block.name.startswith(LOCKS_PREFIX) for block in blocks)
+        contexts = (work.status() for work in self._services.lease.work)
+        return any(
+            context.kind != "locks" and not context.name.startswith(LOCKS_PREFIX) for context in contexts
+        )

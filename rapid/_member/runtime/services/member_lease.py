@@ -34,7 +34,7 @@ lazy from rapid.protocol.outputs import Installed, LeaseRenewed
 lazy from rapid.settings import Settings
 lazy from rapid.views.view import View
 
-__all__ = ["Block", "MemberLease", "Version", "Work"]
+__all__ = ["LeasedContext", "MemberLease", "Version", "Work"]
 
 type Version = tuple[str, int]
 """The id of a cluster, and the version of a view in it."""
@@ -49,7 +49,7 @@ class Work(Surveyed, Protocol):
         """Handle a renewal of the member's lease. Called on the library's thread."""
 
 
-class Block(Work, Protocol):
+class LeasedContext(Work, Protocol):
     """The member's interface to a context whose items the views assign: a singleton or a set of shards."""
 
     @property
@@ -106,8 +106,8 @@ class MemberLease:
         self.is_warming_up: bool = False
         """Whether a new member's first lease is waiting for the witness, and no longer than is normal."""
         self._work: dict[Work, None] = {}
-        self._blocks: dict[Block, None] = {}
-        self._named: dict[tuple[str, str], tuple[Block, ...]] = {}
+        self._contexts: dict[LeasedContext, None] = {}
+        self._named: dict[tuple[str, str], tuple[LeasedContext, ...]] = {}
         self._serves = False
         # only on the library's thread
         self._holders: dict[object, None] = {}
@@ -138,13 +138,13 @@ class MemberLease:
         return tuple(self._work)
 
     @property
-    def blocks(self) -> tuple[Block, ...]:
+    def contexts(self) -> tuple[LeasedContext, ...]:
         """The contexts of singletons and shards that this member is in."""
-        return tuple(self._blocks)
+        return tuple(self._contexts)
 
-    def find_blocks(self, kind: str, name: str) -> dict[Block, Offer]:
+    def find_contexts(self, kind: str, name: str) -> dict[LeasedContext, Offer]:
         """Return this member's contexts that have an offer of this kind and name, each with its offer."""
-        return {block: offer for block in self._named.get((kind, name), ()) if (offer := block.offer)}
+        return {context: offer for context in self._named.get((kind, name), ()) if (offer := context.offer)}
 
     def register(self, work: Work) -> None:
         """Show work in the member's status, and pass it the renewals once it has acquired the lease."""
@@ -155,38 +155,38 @@ class MemberLease:
         self._work.pop(work, None)
         self._announcer.let_expire(work)
 
-    def register_block(self, block: Block) -> None:
+    def register_context(self, context: LeasedContext) -> None:
         """Register a context of shards or a singleton, whose items are handed off when the member leaves.
 
         Other members can then ask which of its items are still stopping.
         """
-        self.register(block)
-        self._blocks[block] = None
-        if (offer := block.offer) is not None:
+        self.register(context)
+        self._contexts[context] = None
+        if (offer := context.offer) is not None:
             with self._lock:
-                self._named[offer.kind, offer.name] = (*self.find_blocks(offer.kind, offer.name), block)
+                self._named[offer.kind, offer.name] = (*self.find_contexts(offer.kind, offer.name), context)
             self._member.call(self._serve)
 
-    def unregister_block(self, block: Block) -> None:
+    def unregister_context(self, context: LeasedContext) -> None:
         """Remove a context that has exited. Its offer is withdrawn soon afterwards."""
-        self._blocks.pop(block, None)
-        if (offer := block.offer) is not None:
+        self._contexts.pop(context, None)
+        if (offer := context.offer) is not None:
             with self._lock:
                 key = offer.kind, offer.name
-                if others := tuple(one for one in self._named.get(key, ()) if one is not block):
+                if others := tuple(one for one in self._named.get(key, ()) if one is not context):
                     self._named[key] = others
                 else:
                     self._named.pop(key, None)
-        self.unregister(block)
+        self.unregister(context)
 
     # offers
 
-    def offer(self, block: object, offer: Offer | None) -> Future[View]:
+    def offer(self, context: object, offer: Offer | None) -> Future[View]:
         """Announce a context's offer, or withdraw it with None. The future gives the view with the change."""
-        return self._announcer.offer(block, offer)
+        return self._announcer.offer(context, offer)
 
     @property
-    def has_many_blocks(self) -> bool:
+    def has_many_contexts(self) -> bool:
         """Whether the member has so many contexts that a view change for each offer would take too long."""
         return self._announcer.has_many
 
@@ -258,7 +258,7 @@ class MemberLease:
         self._announcer.on_installed()
         # a holder that is not registered has nothing to release
         self._unreleased = self._holders.keys() & self._work.copy()
-        self._outlasting = {block for block in self.blocks if block.offer and block.offer.hurried}
+        self._outlasting = {context for context in self.contexts if context.offer and context.offer.hurried}
         if self._holders:
             self._member.call(self._release_version)  # the node is still handling the input
 
@@ -310,5 +310,5 @@ class MemberLease:
 
     def _find_kept(self, kind: str, name: str) -> list[Kept]:
         """Return the moved items that each context of this name is still stopping; at least one entry."""
-        found = [block.kept() for block in self.find_blocks(kind, name)]
+        found = [context.kept() for context in self.find_contexts(kind, name)]
         return found or [Kept(*(self._installed or ("", 0)), ())]

@@ -66,15 +66,15 @@ class CommandRunner:
         self._signalled = False
         self._running: dict[Shard | None, GuardedCommand] = {}
         timeout = grace + HANDOFF_MARGIN
-        self.block: AbstractAsyncContextManager[object]
+        self.context: AbstractAsyncContextManager[object]
         """The context of exclusive work; commands run while it is entered."""
         if names is None:
             run, drain = partial(self._run, None), partial(self._drain, None)
-            self.block = singleton(
+            self.context = singleton(
                 cluster, run, name=name, drain=drain, handoff_timeout=timeout, oldest=oldest
             )
         else:
-            self.block = shards(
+            self.context = shards(
                 cluster, names, self._run, name=name, drain=self._drain, handoff_timeout=timeout
             )
 

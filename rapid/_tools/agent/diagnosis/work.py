@@ -33,7 +33,9 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
                 " restart it."
             )
             text = f"The application on {me} hangs: {reason}."
-            if stalled := [title(block) for block in report["work"] if block["hung"] and block["owned"]]:
+            if stalled := [
+                title(context) for context in report["work"] if context["hung"] and context["owned"]
+            ]:
                 text += f" Its items of {list_some(stalled)} run nowhere unless you pass move_when_hung."
                 remedy += " With move_when_hung=True, a singleton or shards move to other members."
             yield Finding("hung", True, text, remedy, [me])
@@ -73,11 +75,11 @@ def find_idle_items(facts: Facts) -> Iterator[Finding]:
     unassigned: dict[str, int] = {}
     failing: dict[str, list[Report]] = defaultdict(list)
     for report in facts.reports:
-        for block in report["work"] if report["state"] == "healthy" else ():
-            if block["unassigned"]:
-                unassigned[title(block)] = block["unassigned"]
-            if block["failing"]:
-                failing[title(block)].append(report)
+        for context in report["work"] if report["state"] == "healthy" else ():
+            if context["unassigned"]:
+                unassigned[title(context)] = context["unassigned"]
+            if context["failing"]:
+                failing[title(context)].append(report)
     for name, count in unassigned.items():
         remedy = "Start a member that is eligible for them: check the `ring`, `where` or placement."
         if all(report["sick"] for report in facts.reports if name in map(title, report["work"])):
@@ -113,8 +115,8 @@ def find_stuck_locks(facts: Facts, stuck_after: float) -> Iterator[Finding]:
         locks[report["cluster_id"], lock["block"], lock["name"]][side].append(
             _Claim(report["endpoint"], lock)
         )
-    for (_, block, name), (holders, waiters) in locks.items():
-        text = f"The lock {name!r}" + (f" of the context {block!r}" if block else "")
+    for (_, context, name), (holders, waiters) in locks.items():
+        text = f"The lock {name!r}" + (f" of the context {context!r}" if context else "")
         text += f" is held by {_list_claims(holders)}" if holders else " has no known holder"
         text += f"; waiting: {_list_claims(waiters)}." if waiters else "."
         is_full = bool(waiters) and len(holders) >= waiters[0].lock["limit"]
@@ -128,7 +130,7 @@ def find_stuck_locks(facts: Facts, stuck_after: float) -> Iterator[Finding]:
             waiter, first = waiters[0]
             remedy = f"Fix the other problems first: the grantor, {first['grantor']}, must reach all members."
             # between two holders a busy lock has none, but the head of its queue changes
-            head = f"{block} {name} {waiter} {first['since']}"
+            head = f"{context} {name} {waiter} {first['since']}"
             yield Finding("stuck_lock", True, text, remedy, (), [head])
 
 
@@ -136,9 +138,9 @@ def _list_claims(claims: list[_Claim]) -> str:
     return list_some(f"{endpoint} for {format_span(lock['seconds'])}" for endpoint, lock in claims)
 
 
-def title(block: Work) -> str:
+def title(context: Work) -> str:
     """Return the display name of a context of exclusive work."""
-    name = block["name"]
+    name = context["name"]
     if name.startswith(LOCKS_PREFIX):
         return f"grantor of {name.removeprefix(LOCKS_PREFIX) or 'locks'}"
-    return name or block["kind"]
+    return name or context["kind"]

@@ -34,7 +34,7 @@ def read_lease(cluster: Cluster) -> float:
     return services_of(cluster).settings.lease
 
 
-class Block[Key: RingKey]:
+class WorkContext[Key: RingKey]:
     """An async context manager that runs a job on the items that the views assign to this member."""
 
     def __init__(self, cluster: Cluster, job: Job[Key], assignment: Assignment[Key] | Place[Key]) -> None:
@@ -71,7 +71,7 @@ class Block[Key: RingKey]:
 
         The wait lasts at most one lease duration.
         """
-        earlier = self._services.lease.find_blocks(self._job.kind, self._job.name)
+        earlier = self._services.lease.find_contexts(self._job.kind, self._job.name)
         if ends := [one.ended for one in earlier if isinstance(one, Supervisor) and one.is_abandoned]:
             await asyncio.wait(map(asyncio.wrap_future, ends), timeout=self._services.settings.lease)
 
@@ -93,9 +93,9 @@ class Block[Key: RingKey]:
             )
         if job.outlasts_moves:
             offer = OutlastingOffer.of(offer)
-        for block, other in services.lease.find_blocks(job.kind, job.name).items():
+        for context, other in services.lease.find_contexts(job.kind, job.name).items():
             # not the other offer's weight, which may date from before a sickness or an update
-            theirs = block.assignment if isinstance(block, Supervisor) else None
+            theirs = context.assignment if isinstance(context, Supervisor) else None
             is_ambiguous = (
                 offer.items == other.items
                 and isinstance(theirs, Assignment)
@@ -124,8 +124,8 @@ class Block[Key: RingKey]:
             return await call_owner(state, self._service, self._find_owner, item, payload, seconds)
         if not state.loop.is_running():
             raise StateError("the context has ended, and its event loop is closed")
-        call, context = self._call(item, payload, seconds), create_call_context()
-        return await asyncio.wrap_future(context.run(submit, call, state.loop))
+        call, variables = self._call(item, payload, seconds), create_call_context()
+        return await asyncio.wrap_future(variables.run(submit, call, state.loop))
 
     def _require_entered(self) -> Supervisor[Key]:
         if self._supervisor is None:

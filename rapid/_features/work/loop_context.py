@@ -19,13 +19,13 @@ CLOSE_TIMEOUT = 1.0
 """Seconds that the exit waits for the event loop to close. An abandoned function may keep it open."""
 
 
-class LoopBlock:
+class LoopContext:
     """Keeps an async context manager entered on its own thread, from :meth:`enter` to :meth:`exit`."""
 
     def __init__(
-        self, block: AbstractAsyncContextManager[object], limit: Callable[[float], float] = float
+        self, context: AbstractAsyncContextManager[object], limit: Callable[[float], float] = float
     ) -> None:
-        self._block, self._limit = block, limit  # it shortens a wait to the time that the exit has left
+        self._context, self._limit = context, limit  # it shortens a wait to the time that the exit has left
         self._end: tuple[asyncio.AbstractEventLoop, asyncio.Event] | None = None
         """The context's event loop, and the event that makes the context exit."""
         self._began = False
@@ -99,17 +99,17 @@ class LoopBlock:
 
     def _run(self) -> None:
         try:
-            run_loop(self._stay_in_block())
+            run_loop(self._stay_in_context())
         except BaseException as error:
             self._finish(error)
         else:
             self._finish(None)
 
-    async def _stay_in_block(self) -> None:
+    async def _stay_in_context(self) -> None:
         loop, failure = asyncio.get_running_loop(), None
         entering_thread.set(self._caller)
         try:
-            async with self._block:
+            async with self._context:
                 end = asyncio.Event()
                 self._end = loop, end
                 self._entered.set_result(None)

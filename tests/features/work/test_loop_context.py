@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid import StateError
-from rapid._features.work.loop_block import LoopBlock
+from rapid._features.work.loop_context import LoopContext
 
 
 def test_the_block_lasts_from_enter_to_exit() -> None:
@@ -22,7 +22,7 @@ def test_the_block_lasts_from_enter_to_exit() -> None:
         await asyncio.sleep(0)
         steps.append("ended")
 
-    on_loop = LoopBlock(block())
+    on_loop = LoopContext(block())
     on_loop.enter()
     assert steps == ["entered"]
     assert on_loop.exit() is None
@@ -39,7 +39,7 @@ def test_an_error_at_the_beginning_is_raised() -> None:
         yield
 
     with pytest.raises(KeyError, match="mine"):
-        LoopBlock(block()).enter()
+        LoopContext(block()).enter()
 
 
 def test_an_error_within_the_block_is_logged_at_once_and_returned_at_the_end() -> None:
@@ -51,7 +51,7 @@ def test_an_error_within_the_block_is_logged_at_once_and_returned_at_the_end() -
             tasks.create_task(_raise_after(fail))
             yield
 
-    on_loop = LoopBlock(block())
+    on_loop = LoopContext(block())
     on_loop.enter()
     with capture_logs() as logs:
         fail.set()
@@ -76,4 +76,4 @@ def test_a_block_without_a_thread_raises(monkeypatch: pytest.MonkeyPatch) -> Non
 
     monkeypatch.setattr(threading.Thread, "start", fail)
     with pytest.raises(StateError, match="can't start new thread"):
-        LoopBlock(block()).enter()
+        LoopContext(block()).enter()

@@ -453,23 +453,23 @@ class _Schedules:
     """The schedules that one member has entered, and their clock."""
 
     def __init__(self, services: Services) -> None:
-        self._blocks: dict[str, list[schedule]] = {}
+        self._contexts: dict[str, list[schedule]] = {}
         self.clock = CheckedClock(lambda: read_clock())  # tests replace the function
         services.call(lambda: peers.serve(services.calls, self._answer))
 
-    def add(self, block: schedule) -> None:
-        self._blocks[block._name] = [*self._blocks.get(block._name, ()), block]
+    def add(self, context: schedule) -> None:
+        self._contexts[context._name] = [*self._contexts.get(context._name, ()), context]
 
-    def remove(self, block: schedule) -> None:
-        if others := [other for other in self._blocks[block._name] if other is not block]:
-            self._blocks[block._name] = others
+    def remove(self, context: schedule) -> None:
+        if others := [other for other in self._contexts[context._name] if other is not context]:
+            self._contexts[context._name] = others
         else:
-            del self._blocks[block._name]
+            del self._contexts[context._name]
 
     def find(self, name: str) -> schedule | None:
         """Return the most recently entered context of the schedule with this name, if any."""
-        return self._blocks.get(name, [None])[-1]
+        return self._contexts.get(name, [None])[-1]
 
     def _answer(self, names: list[str] | None) -> Answer:
-        found = {name: self.find(name) for name in (list(self._blocks) if names is None else names)}
-        return Answer(read_clock(), {name: block._describe() for name, block in found.items() if block})
+        found = {name: self.find(name) for name in (list(self._contexts) if names is None else names)}
+        return Answer(read_clock(), {name: context._describe() for name, context in found.items() if context})

@@ -182,7 +182,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         if services.is_client:  # it only makes calls, which need no exchange
             self._entered = self._open = True
             return self
-        self._loop, self._context = asyncio.get_running_loop(), copy_context()
+        self._loop, self._variables = asyncio.get_running_loop(), copy_context()
         self._refusing: asyncio.Future[None] = self._loop.create_future()
         self._budget = (stop := services.shared(Stop)).find_budget(enters=True)
         me = Member(self._cluster.endpoint, self._cluster.node_id)
@@ -409,7 +409,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             raise StateError("the member is closed")
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = self._loop.create_task(coroutine, context=self._context.copy())
+        task = self._loop.create_task(coroutine, context=self._variables.copy())
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
         return task
@@ -460,7 +460,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
                 raise NotExecuted("that member is stopping")
         task = asyncio.current_task()
         assert task is not None, "each request has a task"
-        assert self._handle is not None, "only a block with a handler takes calls"
+        assert self._handle is not None, "only a context with a handler takes calls"
         self._calls[task] = sender
         try:
             await self._is_usable.wait()
@@ -476,7 +476,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             del self._calls[task]
 
     def _deliver(self, sender: Member, payload: bytes, more: Iterator[bytes]) -> Awaitable[bool]:
-        assert self._handle is not None, "only a block with a handler listens"
+        assert self._handle is not None, "only a context with a handler listens"
         if isinstance(self._handle, OnThread):
             return self._run(self._handle.call_each, sender, chain([payload], more))
         return self._run(self._handle, sender, payload)
