@@ -17,7 +17,8 @@ FEW = 0.125
 class VoteCheck:
     """Probes the other voters, to find out whether they need this leaving member's vote for a quorum.
 
-    In a cluster too large for a full mesh, it probes only this voter's neighbours, as a sample.
+    In a cluster too large for a full mesh, it probes only this voter's subjects, as a sample. Any other voter
+    would need a new connection, just when overload may be the cause of the delay.
     """
 
     def __init__(self, context: Context) -> None:
@@ -46,10 +47,10 @@ class VoteCheck:
 
     def can_agree(self, view: Configuration, now: float) -> bool:
         """Return whether this voter and those that have answered lately may be a majority."""
-        settings = self._context.settings
-        unheard = self.list_silent(view, now - settings.leave_timeout)
+        timeout = 2 * self._context.delays.answer_timeout(now)
+        unheard = self.list_silent(view, now - max(timeout, self._context.settings.leave_timeout))
         # a new view may bring other voters to probe, which need their time to answer
-        silent = sum(self._asked_since.get(voter, now) <= now - settings.probe_timeout for voter in unheard)
+        silent = sum(self._asked_since.get(voter, now) <= now - timeout for voter in unheard)
         if self._is_sample(view):
             return silent < len(self._list_asked(view))
         return view.voter_count - silent >= classic_quorum(view.voter_count)
@@ -69,8 +70,7 @@ class VoteCheck:
     def _list_asked(self, view: Configuration) -> list[Endpoint]:
         me = self._context.me
         voters, _ = gossip_neighbours(view, me, self._context.settings.full_mesh_limit)
-        observers = view.observers(me) if view.all_vote and me in view else ()
-        return [voter for voter in dict.fromkeys((*voters, *observers)) if voter != me]
+        return [voter for voter in dict.fromkeys(voters) if voter != me]
 
     def _is_sample(self, view: Configuration) -> bool:
         return len(self._list_asked(view)) < view.voter_count - 1

@@ -142,15 +142,36 @@ def test_the_voters_are_probed_twice_per_probe_timeout_before_the_leave_times_ou
 MANY = Configuration.of(CLUSTER, 7, map(named, range(60)), LAN.k)
 
 
-def test_a_leaver_first_reminds_the_voters_that_it_is_connected_to() -> None:
-    leaver, successor = Leaver(), MANY.apply(Cut.of([Removal(ME.endpoint, ME.node_id, left=True)]))
+def list_reminded(view: Configuration) -> set[Endpoint]:
+    leaver, successor = Leaver(), view.apply(Cut.of([Removal(ME.endpoint, ME.node_id, left=True)]))
     leaver.departure.hand_over(successor, 101.0)
-    leaver.departure.spare_others(MANY, successor, 101.0)
-    leaver.departure.remind(leaver.departure.probe_at)
-    assert set() < leaver.asked() <= set(MANY.subjects(ME.endpoint))
-    for _ in range(3):
+    leaver.departure.spare_others(view, successor, 101.0)
+    for _ in range(9):
         leaver.departure.remind(leaver.departure.probe_at)
-    assert leaver.asked() - set(MANY.subjects(ME.endpoint)), "they may have failed"
+    return leaver.asked()
+
+
+def test_a_leaver_reminds_only_the_voters_that_it_is_connected_to() -> None:
+    assert list_reminded(MANY) == set(MANY.subjects(ME.endpoint))
+
+
+def test_one_of_few_voters_reminds_all_others_since_its_only_voting_subject_may_have_failed() -> None:
+    subject = MANY.subjects(ME.endpoint)[0]
+    voters = {subject, *sorted(set(MANY.endpoints) - {ME.endpoint, *MANY.subjects(ME.endpoint)})[:3]}
+    members = [replace(member, votes=member == ME or member.endpoint in voters) for member in MANY.members]
+    assert list_reminded(Configuration.of(CLUSTER, 7, members, LAN.k)) == voters
+
+
+def test_a_busy_leaver_probes_later_and_less_often() -> None:
+    leaver = Leaver()
+    departure = leaver.departure
+    leaver.context.delays.on_timer(103.5, 104.0)
+    departure.wake(Epoch(leaver.context, HERE, 100.0), now := departure.probe_at)
+    assert departure.probe_at > now + LAN.probe_timeout
+    departure.hand_over(WITHOUT_ME, now)
+    assert departure.probe_at > now + LAN.probe_timeout
+    departure.remind(now := departure.probe_at)
+    assert departure.probe_at > now + LAN.probe_timeout
 
 
 @pytest.mark.parametrize("has_flooded", [False, True])

@@ -33,7 +33,7 @@ def ask(voters, answering, **changes):
 @pytest.mark.parametrize(("voters", "needed"), [(2, 1), (3, 1), (4, 2), (21, 10), (40, 1)])
 def test_agreement_takes_a_majority_or_any_answer_of_a_sample(voters, needed):
     check, mine, asked = ask(voters, slice(needed))
-    assert len(asked) == voters - 1 or len(asked) <= 2 * mine.k
+    assert len(asked) == voters - 1 or len(asked) <= mine.k
     assert check.list_silent(mine, 5.0) == asked[needed:]
     assert check.can_agree(mine, 10.0)
     assert not check.can_agree(mine, 10.1)
@@ -70,12 +70,21 @@ def test_a_vote_is_spare_only_among_many_of_which_few_are_silent_or_leaving(
     assert check.is_spare(mine, [named(number).endpoint for number in leaving], 5.0) is is_spare
 
 
-def test_a_sample_has_the_subjects_and_the_observers():
+def test_a_sample_has_the_subjects():
     _, mine, asked = ask(40, slice(0))
-    assert set(asked) == {*mine.subjects(ME), *mine.observers(ME)}
+    assert set(asked) == set(mine.subjects(ME))
 
 
-def test_observers_without_a_vote_are_not_asked():
+def test_a_busy_leaver_waits_longer_for_the_answers():
+    context = new_context(ME, Settings(), Random(1), {})
+    mine, check = Configuration.of(HERE, 7, map(named, range(3)), 10), VoteCheck(context)
+    check.probe(mine, 0.0)
+    context.delays.on_timer(4.0, 5.0)
+    assert check.can_agree(mine, 5.0)
+    assert not check.can_agree(mine, 20.0)
+
+
+def test_members_without_a_vote_are_not_asked():
     check, _, asked = ask(2, slice(0))
     mine = Configuration.of(HERE, 8, [named(0), named(1), replace(named(2), votes=False)], 10)
     assert check.list_silent(mine, 0.0) == asked

@@ -9,6 +9,7 @@ import pytest
 from rapid.detection import pacing
 from rapid.protocol.lease import keeper
 from rapid.protocol.messages import GossipBatch, Probe
+from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import Installed
 from rapid.simulation import Processors, World
 from tests.support.markers import SLOW
@@ -21,6 +22,12 @@ def cluster(size, voters=3, seed=1):
     world.expect_agreement(60.0)
     world.run(8.0)
     return world, members
+
+
+def costs(factor):
+    measured = Processors.measured(cores=2)
+    names = ("received", "sent", "connected", "accepted", "failed", "view", "view_member")
+    return replace(measured, **{name: factor * getattr(measured, name) for name in names})
 
 
 def load_while_stalled():
@@ -104,11 +111,6 @@ def test_the_check_finds_a_keeper_that_queries_all_at_once(monkeypatch) -> None:
 
 @pytest.mark.parametrize("size", [pytest.param(60, marks=SLOW), pytest.param(200, marks=pytest.mark.verify)])
 def test_members_on_two_slow_cores_remove_a_twentieth_and_keep_their_quorum(size) -> None:
-    def costs(factor):
-        measured = Processors.measured(cores=2)
-        names = ("received", "sent", "connected", "accepted", "failed", "view", "view_member")
-        return replace(measured, **{name: factor * getattr(measured, name) for name in names})
-
     world = World(2, processors=costs(0.2), trace_limit=0)
     members = world.add_members(5) + world.add_members(size - 5, votes=False)
     world.start()
@@ -119,3 +121,25 @@ def test_members_on_two_slow_cores_remove_a_twentieth_and_keep_their_quorum(size
     world.crash(members[-size // 20 :])
     world.expect_agreement(25.0)
     assert not world.stats()["QuorumLost"]
+
+
+def test_half_of_an_overloaded_cluster_leaves_without_opening_a_connection(monkeypatch) -> None:
+    world, links, send = World(1, processors=costs(0.2), trace_limit=0), set(), Outbox.send
+    world.add_members(40)
+    world.start()
+    world.expect_agreement(60.0)
+    world.set_processors(replace(costs(15), prompt_timers=True))
+    world.run(12.0)
+    view = world.newest
+    leavers = view.voters[20:]  # the root must ask a majority of those that stay, so it stays too
+
+    def record(outbox, to, message):
+        links.add((message.sender, to))
+        send(outbox, to, message)
+
+    monkeypatch.setattr(Outbox, "send", record)
+    world.leave(leavers)
+    assert world.run_until(lambda: len(world.live) == world.newest.size == 20 and world.agreed(), 30.0)
+    assert world.stats()["leaves_delayed"], "the leaves were overdue"
+    assert not world.stats()["QuorumLost"]
+    assert not {(sender, to) for sender, to in links if sender in leavers and to not in view.subjects(sender)}
