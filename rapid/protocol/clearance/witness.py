@@ -131,6 +131,11 @@ class Witness:
         return self._is_cleared or self._may_resume
 
     @property
+    def is_newcomer(self) -> bool:
+        """Whether this process has never had clearance, and so knows of no work in its cluster."""
+        return not (self._had_claim or self.has_claim)
+
+    @property
     def has_ended(self) -> bool:
         """Whether the last probes of the replicas showed that this cluster can never agree again."""
         return self._ended is not None and self._ended is self._context.configuration

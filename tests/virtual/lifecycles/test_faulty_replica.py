@@ -119,6 +119,29 @@ async def test_the_two_clusters_merge_when_the_network_is_repaired(network):
     assert not service.was_doubled
 
 
+@pytest.mark.parametrize("is_current", [True, False], ids=["api", "dns"])
+@pytest.mark.parametrize("first", [0, 4], ids=["lowest addresses", "highest addresses"])
+@virtual
+async def test_new_replicas_behind_a_partition_join_the_working_cluster_although_they_are_more(
+    network, first, is_current
+):
+    service = Service(network, 7, is_current=is_current)
+    old = service.listed = service.addresses[first : first + 3]
+    new = [address for address in service.addresses if address not in old]
+    service.launch(old)
+    await network.until(lambda: service.workers, 30)
+    cluster_id, fault = service.members[old[0]].view.cluster_id, network.partition(old, new)
+    service.listed = service.addresses
+    service.launch(new)
+    await service.until_formed(new, 30)
+    await asyncio.sleep(30)
+    fault.end()
+    await service.until_formed(service.addresses, 60)
+    assert service.members[new[0]].view.cluster_id == cluster_id
+    assert not any(service.members[address].stats["outranked"] for address in old)
+    assert not service.was_doubled
+
+
 async def count_started_in_half(network):
     """A new release that cannot reach the old one must not look healthy, or its rollout would continue."""
     service = Service(network, 4)
