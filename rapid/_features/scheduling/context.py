@@ -411,7 +411,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         is_taken = (
             record is not None and record.tick == claimed.tick and record.claim not in ("", claimed.claim)
         )
-        if record is None or (record.position >= claimed.tick and not is_taken):
+        if record is None or not (is_taken or record.is_ahead(self._ticks, claimed.tick)):
             # the record shows only its last claim, so after a freeze nobody can tell whether this one won
             is_certain = record is not None and record.claim == claimed.claim
             doubt = "" if is_certain else ", but another member may have run it"

@@ -89,6 +89,10 @@ class Progress(NamedTuple):
                 tick = ticks.find_next(last)
         return tick
 
+    def is_ahead(self, ticks: Ticks, tick: int) -> bool:
+        """Return whether a tick can still start. A record of another cluster may have closed a later tick."""
+        return self.find_open(ticks, max(self.position, tick - 1)) == tick
+
     def count_open(self, ticks: Ticks, after: int, until: int) -> int:
         """Count the ticks after one instant and up to another that have certainly not started."""
         count = 0

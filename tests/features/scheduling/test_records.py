@@ -111,6 +111,11 @@ def test_closed_spans_only_grow_however_many_there_are():
     assert record.count_open(ticks, 899 * SECOND, 5001 * SECOND) == 4100
 
 
+def test_a_tick_after_the_position_is_not_ahead_once_another_cluster_has_reserved_it():
+    ticks, record = PeriodicTicks(1), Progress(7 * SECOND).close((15 * SECOND, 21 * SECOND))
+    assert [tick for tick in (6, 7, 8, 15, 21, 22) if record.is_ahead(ticks, tick * SECOND)] == [8, 22]
+
+
 # clusters
 
 
