@@ -3,6 +3,7 @@
 import ast
 import re
 from collections.abc import Iterable, Iterator
+from functools import cache
 from itertools import groupby
 
 from docs.generate import contents, markdown
@@ -16,6 +17,8 @@ ATTRIBUTES_IN_CONTENTS = ("Cluster", "View", "Member", "Lease", "shards", "singl
 """The classes whose attributes readers look up by name. Each attribute gets a heading, as a method does."""
 _PRIVATE = re.compile(r"(self|cls)$|_")
 """Matches the parameters that a caller does not pass."""
+_ONLY_REFERS = re.compile(r"As :\w+:`[\w.]+`(; it never blocks)?\.")
+"""Matches a docstring of the blocking API that adds nothing to that of the async one."""
 _LOWER_CASE = "-lower-case"
 """Keeps apart names that differ only in case, because sites number equal anchors differently."""
 
@@ -34,7 +37,6 @@ def index() -> Iterator[str]:
     """Yield the paragraphs of the index, which lists each public name, and summarizes the main ones."""
     yield "# Python API"
     yield "Each module has its own page. This index lists the names of all modules."
-    yield " · ".join(f"[`{module}`]({page_of(module)})" for module in modules())
     for module in modules():
         yield f"## Module [`{module}`]({page_of(module)})"
         yield _summary(ast.get_docstring(tree(module)))
@@ -133,10 +135,17 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
         found.code(base) for base in node.bases if not is_internal(found.module, found.code(base))
     )
     lines = [f"class {found.name}{_type_parameters(node)}" + (f"({bases})" if bases else "")]
+    module, model = _find_models().get(found, ("", found))
+    originals = members(model) if module else {}
+    repeated = [part for name, part in parts.items() if _repeats(part, originals.get(name))]
+    parts = {name: part for name, part in parts.items() if part not in repeated}
     if constructor := parts.pop("__init__", None):
         lines.append(_signature(constructor, found.name))
     yield _code("\n".join(lines))
     yield markdown.docstring(found.doc or "")
+    if repeated:
+        link = f"[`{module}.{model.name}`]({module}.md#{_anchors(module)[model.name]})"
+        yield f"As for {link}: {', '.join(map(_name_member, repeated))}."
     fields = [one for one in parts.values() if _is_field(one)]
     advanced = [one for one in fields if found.name == "Settings" and is_advanced_setting(one.name)]
     if found.name in ATTRIBUTES_IN_CONTENTS:
@@ -155,6 +164,33 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
         yield "### Advanced settings"
         yield "The presets choose these, and no guide needs you to change them."
         yield _list_fields(advanced)
+
+
+@cache
+def _find_models() -> dict[Definition, tuple[str, Definition]]:
+    """Return the classes that mirror another, each with that class and its module."""
+    main, grpc = public()["rapid"], "rapid.integrations.grpc_channel"
+    models = {found: ("rapid", main[name]) for name, found in public()["rapid.blocking"].items()}
+    return models | {public()[grpc]["KeyedChannel"]: (grpc, public()[grpc]["FollowingChannel"])}
+
+
+def _repeats(part: Definition, original: Definition | None) -> bool:
+    """Return whether a member's entry would only repeat that of the mirrored class."""
+    if original is None or not isinstance(part.node, Function) or not isinstance(original.node, Function):
+        return False
+    adds_nothing = part.doc in (None, original.doc) or _ONLY_REFERS.fullmatch(part.doc or "") is not None
+    return adds_nothing and _flatten(part) == _flatten(original)
+
+
+def _flatten(function: Definition) -> str:
+    """Return a signature without ``async`` and its layout."""
+    return re.sub(r"async def|def|[\s,]", "", _signature(function))
+
+
+def _name_member(part: Definition) -> str:
+    if part.name == "__init__":
+        return "the arguments"
+    return f"`{part.name}`" if _is_field(part) else f"`{part.name}()`"
 
 
 def _list_fields(fields: Iterable[Definition]) -> str:

@@ -62,11 +62,31 @@ def test_the_commands_exist_with_their_options(last_release):
     assert not refused, "\n".join(f"{command}: {error}" for command, error in refused.items())
 
 
+def spell_out(page):
+    """Return a page of the API with the entries that a class lists as those of another class."""
+    for section in re.split(r"(?m)^(?=## )", page):
+        listed = re.search(r"(?m)^As for \[`([\w.]+)\.(\w+)`\]\(.*?\): (.*)$", section)
+        if not listed:
+            continue
+        module, model, names = listed.groups()
+        heading = section.partition("\n")[0]
+        owner = heading.strip("`").rpartition(".")[2]
+        original = pages.render(f"api/{module}.md").partition(f"\n## `{module}.{model}`\n")[2]
+        introduction, *entries = original.partition("\n## ")[0].split("\n### ")
+        if "the arguments" in names:
+            page += f"{heading}\n{introduction}\n"
+        for entry in entries:
+            name, _, text = entry.removeprefix(f"`{model}.").partition("`")
+            if f"`{name}`" in names:
+                page += f"### `{owner}.{name}`{text}\n"
+    return page
+
+
 def test_a_step_names_all_that_the_reference_has_lost(last_release):
     reference, lost = last_release / "docs/reference", []
     for page in (reference / "cli.md", reference / "telemetry.md", *reference.glob("api/*.md")):
         name = page.relative_to(reference).as_posix()
-        today = pages.render(name) if name in pages.PAGES else ""
+        today = spell_out(pages.render(name)) if name in pages.PAGES else ""
         old = page.read_text(encoding="utf-8")
         if name == "telemetry.md":  # that manual promises no diagnostics, and lists their fields too
             old = re.sub(r"(?s)## Diagnostics\n.*(?=## Fields\n)", "", old)
