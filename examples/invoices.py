@@ -1,4 +1,4 @@
-"""Gives each customer's invoices consecutive numbers, in PostgreSQL. docs/guides/fencing.md explains it.
+"""Gives each customer's invoices consecutive numbers, in PostgreSQL, by the recipe of docs/guides/fencing.md.
 
 Start three replicas, each with its own ``RAPID_LISTEN`` and ``--port``::
 
@@ -9,6 +9,21 @@ Start three replicas, each with its own ``RAPID_LISTEN`` and ``--port``::
 
 A request may be repeated with the same id, on any replica, and always gets the same number.
 The service needs ``asyncpg>=0.32``. Behind PgBouncer, it needs session mode.
+
+Each timeout prevents one way to hang:
+
+- ``idle_in_transaction_session_timeout``: an owner that freezes or loses its network inside the transaction
+  would keep the row locked, and the next owner's claim would wait for hours.
+- ``statement_timeout``: a statement that waits for a lock would keep its connection and its own locks, even
+  after its sender has gone.
+- ``command_timeout``: a rollback would wait without end for a server that has stopped answering.
+- ``asyncio.timeout`` in the handler: calls would pile up behind one slow row, and block the owner's other
+  shards.
+- ``timeout`` of ``call``: the caller would wait for a frozen owner until that member is removed. Keep it
+  above the handler's.
+
+Prepare the statements before the transaction. PostgreSQL applies neither of its timeouts between asyncpg's
+preparation of a statement and its execution.
 """
 
 import asyncio

@@ -34,9 +34,10 @@ def page_of(module: str) -> str:
 
 
 def index() -> Iterator[str]:
-    """Yield the paragraphs of the index, which lists each public name, and summarizes the main ones."""
+    """Yield the paragraphs of the index, which lists each public name."""
     yield "# Python API"
-    yield "Each module has its own page. This index lists the names of all modules."
+    yield "Each module has its own page. These rules hold on all of them, so the entries do not repeat them:"
+    yield "\n".join(f"- {rule}" for rule in contents.COMMON_RULES)
     for module in modules():
         yield f"## Module [`{module}`]({page_of(module)})"
         yield _summary(ast.get_docstring(tree(module)))
@@ -45,12 +46,7 @@ def index() -> Iterator[str]:
             name: f'<a id="{anchor}"></a>[`{name}`]({page_of(module)}#{anchor})'
             for name, anchor in _anchors(module).items()
         }
-        main = [name for name in links if name in contents.FIRST_NAMES and module != "rapid.blocking"]
-        if main:
-            rows = ((links[name], _summary(public()[module][name].doc)) for name in main)
-            yield markdown.table(("name", "summary"), rows)
-        if others := [link for name, link in links.items() if name not in main]:
-            yield ", ".join(others)
+        yield ", ".join(links.values())
 
 
 def sections(module: str) -> Iterator[str]:
@@ -61,7 +57,7 @@ def sections(module: str) -> Iterator[str]:
     kinds = {name: (_is_error(names[name]), name in contents.FIRST_NAMES) for name in anchors}
     for _, group in groupby(anchors, kinds.get):
         yield ", ".join(f"[`{name}`](#{anchors[name]})" for name in group)
-    yield "[The index](../api.md) lists the other modules."
+    yield "See also [the common rules](../api.md)."
     for name, anchor in anchors.items():
         yield f"## `{module}.{name}`" + (" (lower case)" if anchor.endswith(_LOWER_CASE) else "")
         yield from _describe(names[name])
@@ -124,7 +120,7 @@ def _describe(found: Definition) -> Iterator[str]:
         yield from _describe_class(found, found.node)
     else:
         yield _code(_signature(found) if isinstance(found.node, Function) else _assignment(found))
-        yield markdown.docstring(found.doc or "")
+        yield markdown.docstring(found.doc or "", omit=contents.is_common)
 
 
 def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
@@ -142,7 +138,7 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
     if constructor := parts.pop("__init__", None):
         lines.append(_signature(constructor, found.name))
     yield _code("\n".join(lines))
-    yield markdown.docstring(found.doc or "")
+    yield markdown.docstring(found.doc or "", omit=contents.is_common)
     if repeated:
         link = f"[`{module}.{model.name}`]({module}.md#{_anchors(module)[model.name]})"
         yield f"As for {link}: {', '.join(map(_name_member, repeated))}."

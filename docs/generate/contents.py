@@ -1,4 +1,6 @@
-"""The order of the API reference, and the names that it leaves out."""
+"""The order of the API reference, and the names and entries that it leaves out."""
+
+import re
 
 FIRST_MODULES = ("rapid", "rapid.blocking", "rapid.discovery", "rapid.testing")
 FIRST_NAMES = (
@@ -38,6 +40,30 @@ _HIDDEN = {
     "rapid.integrations.health.problems",
 }
 """Only the library calls these. They have no underscore because other modules, or a release, use them."""
+
+COMMON_RULES = {
+    "Unless an entry names another error, an invalid argument raises `SettingsError`, or `ScenarioError` in "
+    "`rapid.simulation`. An invalid address raises `EndpointError`.": (
+        r"`(Settings|Scenario)Error`: (An argument is not valid|A value is out of range; the error names "
+        r"the field)\.|`EndpointError`: (The|An) address is not valid\."
+    ),
+    "A method's `timeout` is a [duration](api/rapid.durations.md). With None, it waits without a limit.": (
+        r"`timeout`: Seconds to wait; None for no timeout\."
+    ),
+    "A method that needs a view raises `StateError` before `start` has returned, and an iterator also "
+    "after the member has failed.": r"`StateError`: `start` has not returned(, or the member has failed)?\.",
+    "A context, such as `rapid.shards`, takes the member as `cluster`. Enter it once, after the member has "
+    "started, and then call its methods. Otherwise it raises `StateError`.": (
+        r"`cluster`: The member, which must have started when the context is entered\.|`StateError`: The "
+        r"context is (not entered|entered before the member has started, or a second time)\."
+    ),
+}
+"""The rules that the index states once, each with the docstrings' entries that would only repeat it."""
+
+
+def is_common(entry: str) -> bool:
+    """Return whether an entry of a docstring's arguments or exceptions only repeats a common rule."""
+    return any(re.fullmatch(f"- (?:{pattern})", entry) for pattern in COMMON_RULES.values())
 
 
 def is_hidden(path: str) -> bool:

@@ -3,6 +3,8 @@
 The paper has none of these. A member asks for its update itself, so further reports only serve to align the
 proposals. The same holds for a leave. Among few members, a leave that timed out while an observer is down
 could take the quorum with it.
+
+A routine view is delayed only while new alerts keep arriving.
 """
 
 from rapid.detection.alert import Status

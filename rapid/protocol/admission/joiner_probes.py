@@ -2,6 +2,9 @@
 
 An observer that lacks descriptors, ports or buffers for the probe asks the other observers to report on its
 rings, which they do only if they have reached the joiner.
+
+The probe is padded to 9 kB to detect paths that lose large packets. A joiner behind such a path would
+otherwise become a voter but never receive its view.
 """
 
 from collections.abc import Hashable, Sequence

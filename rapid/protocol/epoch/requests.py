@@ -10,6 +10,9 @@ may propose requests, and the others adopt its choice. They still judge failures
 A non-voter tells only the first voter. That voter proposes the requests and writes together once they pause,
 and the next voters follow in turn if it is silent. It waits longer for requests that have missed a view, and
 for all offers after a mass join.
+
+A request to update a member's metadata is valid only for the version that it names, and the member repeats
+the request in each epoch until it succeeds. A delayed request therefore cannot undo a newer update.
 """
 
 from collections.abc import Collection
