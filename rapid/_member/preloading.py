@@ -29,8 +29,7 @@ _MODULES = (
 def preload() -> None:
     """Import the modules that a member would otherwise import when it starts.
 
-    Call this in a process that forks workers, such as gunicorn's master or a fork server. The workers then
-    start their members sooner, and share the memory of these modules.
+    Workers that are forked afterwards start their members sooner, and share the memory of these modules.
 
     It starts no thread and opens no connection, so it is safe to fork afterwards. Start each member after
     the fork. gRPC is imported too, so set its environment variables first. Further calls have no effect.

@@ -30,8 +30,7 @@ class placed_shards[Key: RingKey](shards[Key]):  # noqa: N801 - it reads like a 
 
     One of the members with a ``database`` is the leader. It solves the policy when members join, leave or
     change a metadata key of ``columns``, and on :meth:`replan`. It starts from the last plan, whichever
-    member computed it, and publishes the new one in a view. Shards keep running during the search, and also
-    if no plan is found.
+    member computed it, and publishes the new one in a view.
 
     Each row of the table with the decided column is a shard. Its name is the primary key, as a tuple if the
     key has several columns. The database is only read: the leader fills ``members`` and the decided column in

@@ -1,4 +1,10 @@
-"""A policy over the tables of a database."""
+"""A policy over the tables of a database.
+
+To solve a policy, SQLite first evaluates as much of it as it can, by joining the tables with every possible
+choice. The rest is translated for CP-SAT, the constraint solver of OR-tools, with one Boolean variable for
+each choice. The search first reconsiders only the items that have lost their member or violate a rule, and
+includes more items as time allows. Finally it undoes unnecessary moves.
+"""
 
 from collections.abc import Callable, Collection
 from contextlib import closing
@@ -129,17 +135,11 @@ class Model:
     def solve(self, deadline: Duration = 1.0) -> Plan:
         """Find values for all decisions. This blocks: call it on a thread, not on an event loop.
 
-        SQLite first evaluates as much of the policy as it can, by joining your tables with every possible
-        choice. The rest is translated for CP-SAT, the constraint solver of OR-tools, with one Boolean
-        variable for each choice.
-
         The search starts from a plan that a greedy algorithm has found, and never returns a worse one. It
-        succeeds more often than that algorithm only when the members are nearly full. It first reconsiders
-        only the items that have lost their member or violate a rule, and includes more items as time allows.
-        Finally it undoes unnecessary moves.
+        succeeds more often than that algorithm only when the members are nearly full.
 
-        To enforce the deadline, CP-SAT runs in a child process that can be killed. On Linux that process is
-        limited to 640 MiB, and placing 5,000 shards takes less than 1 GB in total.
+        To enforce the deadline, the solver runs in a child process that can be killed. On Linux that process
+        is limited to 640 MiB, and placing 5,000 shards takes less than 1 GB in total.
 
         Args:
             deadline: Seconds after which the best plan so far is returned. The call ends by 1.2 times the

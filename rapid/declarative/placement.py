@@ -28,8 +28,6 @@ KEPT = 8
 class Placement:
     """Applies a policy to each view, and writes the plans into a database that all members share.
 
-    Use it to have the plan in your own tables. :class:`placed_shards` needs no shared database.
-
     The table ``members`` gets a row for each member of the view: ``member`` is its endpoint, and the other
     columns come from its metadata. The constructor creates three tables: ``placed`` has the view that the
     placement is for, ``placed_moves`` the recent moves with their reasons, and ``placed_format`` the format
@@ -44,8 +42,7 @@ class Placement:
         deadline: Seconds for solving, as for :meth:`Model.solve`.
 
     Raises:
-        PolicyError: The policy is invalid. The error has the line and the column.
-        DataError: A decided column has no foreign key, or its table no primary key.
+        PolicyError, DataError: As for :class:`Model`.
         SettingsError: A value of ``columns`` is neither a whole number nor text.
         StateError: A newer release wrote the tables.
     """
@@ -71,20 +68,15 @@ class Placement:
         """Place all items on the members of a view, and write the plan with the token, in one transaction.
 
         This blocks: call it on a thread, not on an event loop. After an error the database is unchanged.
-        The context of a singleton that calls it through ``asyncio.to_thread`` ends only after the call.
 
-        Args:
-            token: The leader's token, as :class:`rapid.singleton` passes it.
-            view: The view to place for.
+        ``token`` is the leader's, as :func:`rapid.singleton` passes it.
 
         Returns:
             The plan; None if this view or a newer one is placed already.
 
         Raises:
             Superseded: A newer leader has written, or the token belongs to another cluster.
-            Infeasible: No plan satisfies all constraints.
-            SolveTimeout: No plan was found in time.
-            DataError: A value is unusable in a calculation.
+            Infeasible, SolveTimeout, DataError: As for :meth:`Model.solve`.
             StateError: The connection has an open transaction, which stays open.
         """
         with self._transaction(token) as db:
@@ -107,8 +99,8 @@ class Placement:
     def keep(self, token: FencingToken, view: View) -> None:
         """Reuse the previous plan for a view, when there is no new one.
 
-        :class:`Placed` waits for the placement of each view, so without this call all work stops when the
-        leases expire. Items on departed members stay unassigned until the next view.
+        :class:`Placed` waits for a plan in each view. Items on departed members stay unassigned until the
+        next view.
 
         Raises:
             Superseded: As for :meth:`place`.

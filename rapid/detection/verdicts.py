@@ -2,6 +2,8 @@
 
 ``Reinforcement`` gives it a verdict: it *expires*, is *dismissed*, or its reports are *suppressed*.
 ``SubjectReports`` explains these three.
+
+Reports can be suppressed after one ``reinforcement_timeout``, and the other verdicts come after two.
 """
 
 from rapid.detection.credibility import Credibility

@@ -33,19 +33,11 @@ _WARNING_INTERVAL = 10.0
 
 
 class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
-    """Connects the consumers of several workers, in place of channels_redis::
-
-        CHANNEL_LAYERS = {
-            "default": {
-                "BACKEND": "rapid.integrations.channels.RapidChannelLayer",
-                "CONFIG": {"directory": "/run/chat", "cluster_name": "chat"},
-            }
-        }
+    """Connects the consumers of several workers, in place of channels_redis.
 
     A channel and its groups live in the process that has created it, and end with that process. Messages have
-    the guarantees of :class:`rapid.messages`. A process without channels only sends, and never votes. Any
-    thread, event loop or forked child may send. Sending returns when the other workers have the message, or
-    after 2 s if one does not answer.
+    the guarantees of :class:`rapid.messages`. Any thread, event loop or forked child may send. Sending
+    returns when the other workers have the message.
 
     Named channels, which ``runworker`` reads, would have to store messages: they raise
     ``NotImplementedError``. ``ChannelFull`` is raised only for a channel of the sending process.
@@ -54,11 +46,11 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
     works with ``gunicorn --preload`` if you send nothing during import.
 
     **Senders.** A process that only sends, through this layer or through Socket.IO's ``RapidManager``, is a
-    *sender*. It joins with its first message, and stays until it exits; both change the view. It has the
-    metadata key ``rapid.sender``, and is never a seed, a leader or an owner. It leaves immediately if it
-    inherits the last vote. A sender becomes a worker when it gets a client or a channel, runs the adapter's
-    start-up code, or calls Socket.IO's ``emit`` with a callback. A ``write_only`` manager always stays a
-    sender.
+    *sender*. It does not vote. It joins with its first message, and stays until it exits; both change the
+    view. It has the metadata key ``rapid.sender``, and is never a seed, a leader or an owner. It leaves
+    immediately if it inherits the last vote. A sender becomes a worker when it gets a client or a channel,
+    runs the adapter's start-up code, or calls Socket.IO's ``emit`` with a callback. A ``write_only`` manager
+    always stays a sender.
 
     - If a worker does not answer, the call waits 2 s, and logs ``a message was not confirmed in time``. Later
       calls do not wait for that worker until it answers again. A sender takes up to 3 s more to warn the

@@ -54,30 +54,23 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
     first connection. Call :meth:`close` at the shutdown, as in ``ASGIApp(sio, on_shutdown=manager.close)``;
     otherwise the others see a crash.
 
-    A process without clients only sends, and never votes. Any thread, event loop or forked child may
-    ``emit``, which returns when the other servers have the event, or after 2 s if one does not answer.
-
-    Such a process is a *sender*; :class:`rapid.integrations.channels.RapidChannelLayer` describes the senders
-    of both adapters.
+    Any thread, event loop or forked child may ``emit``, which returns when the other servers have the event.
+    A process without clients is a *sender*, as :class:`rapid.integrations.channels.RapidChannelLayer`
+    describes.
 
     Rooms, acknowledgements and ``write_only=True`` work as with Redis, and each message goes to all workers.
-    Clients must connect with ``transports: ["websocket"]``, because long polling needs sticky sessions, which
-    are impossible on a shared port. The manager works with ``gunicorn --preload`` if you send nothing during
-    import.
+    Clients must connect with ``transports: ["websocket"]``. The manager works with ``gunicorn --preload`` if
+    you send nothing during import.
 
     Args:
-        directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
-        cluster: An alternative to ``directory``: the application's member, or a function that returns one. If
-            the member has not started, the manager starts it and makes it leave on closing.
+        directory, cluster: As for ``RapidChannelLayer``, except that ``cluster`` cannot be a dotted path.
         channel: Servers with the same channel share their rooms.
         write_only: Whether this process only emits, as a script does.
         missed: A function without arguments, async or plain, that is called when the clients of this server
             may have missed events.
-        logger: As for the other managers.
-        json: As for the other managers.
-        confirm: Whether ``emit`` waits for the other workers, which takes a round trip. With False it only
-            queues the message, so a crash or ``os._exit`` can lose it; the workers are then told that they
-            may have missed messages.
+        logger, json: As for the other managers.
+        confirm: Whether ``emit`` waits for the other workers, as for ``RapidChannelLayer``. With False, a
+            crash can lose the event.
         options: Arguments of :class:`rapid.Cluster`, such as ``cluster_name``, or ``seeds`` and ``listen``
             for several hosts.
 

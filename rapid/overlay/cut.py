@@ -34,7 +34,7 @@ class Removal:
     left: bool = False
     """Whether it left on purpose; otherwise it failed."""
     metadata: Mapping[str, str] = field(default_factory=lambda: _UNKNOWN, compare=False)
-    """The member's last metadata. Empty inside the protocol, which does not need them."""
+    """The member's last metadata."""
     votes: bool = field(default=True, compare=False)
     """Whether the member was a voter."""
     reason: str | None = field(default=None, compare=False)

@@ -51,9 +51,8 @@ class RejoinDelayed:
     - It votes, and fewer than three voters are in the view. A voter with a seat is therefore never damped.
     - Its cluster has lost the quorum, or was replaced.
 
-    Slow links count as working if the other members' links are slow too. ``rejoin_timeout`` does not run
-    during flap damping. A member mistakes a virtual machine that is paused with its clock for a bad link, so
-    set ``rejoin_damping`` to 30 or 0 on such machines.
+    Slow links count as working if the other members' links are slow too. A member mistakes a virtual machine
+    that is paused with its clock for a bad link, so set ``rejoin_damping`` to 30 or 0 on such machines.
     """
 
     waited: float

@@ -1,8 +1,7 @@
 """Test your own code against real members in memory, with crashes, partitions and other faults.
 
-:class:`VirtualNetwork` and :func:`virtual` run them in virtual time, and :class:`Network` in real time. For
-pytest, put ``pytest_plugins = ["rapid.testing.fixtures"]`` in ``conftest.py``: it adds the option
-``--rapid-seeds`` and the fixture ``rapid_network``.
+:class:`VirtualNetwork` and :func:`virtual` run them in virtual time, and :class:`Network` in real time.
+``docs/guides/testing.md`` sets up pytest.
 """
 
 from rapid._base.values import name_exports

@@ -20,8 +20,6 @@ class ConnectionFaults(VirtualFaults):
         """Block new connections in one direction. Open connections and the other direction keep working.
 
         Args:
-            source: The hosts that cannot connect: a member, an address, a list of these, or None for all.
-            target: The hosts that they cannot connect to.
             reject: Whether an attempt is refused at once. Otherwise it times out.
         """
         require_bool("reject", reject)
@@ -33,10 +31,7 @@ class ConnectionFaults(VirtualFaults):
     def sever(self, source: Hosts = None, target: Hosts = None, *, both: bool = False) -> ActiveFault:
         """Drop open connections silently, as when a NAT forgets them. New connections work.
 
-        Args:
-            source: The hosts that have opened the connections, or None for all.
-            target: The hosts that have accepted them, or None for all.
-            both: Whether the connections from ``target`` to ``source`` die too.
+        They are the connections that ``source`` has opened to ``target``.
 
         Returns:
             The fault, which has ended already: the connections stay dead.
@@ -55,10 +50,7 @@ class ConnectionFaults(VirtualFaults):
         """Drop large packets, as an MTU black hole does. A connection stalls at its first large frame.
 
         Args:
-            source: The senders, or None for all hosts.
-            target: The receivers, or None for all hosts.
             size: The size of the largest frame that is delivered, in bytes.
-            both: Whether the opposite direction loses them too.
         """
         require_whole("size", size, 1)
         covers, named, way = self._select_links(source, target, both=both)

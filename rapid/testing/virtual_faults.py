@@ -47,7 +47,6 @@ class VirtualFaults(VirtualHosts):
         """Kill processes. Their tasks stop immediately, and no ``finally`` block runs until the run ends.
 
         Args:
-            members: The members or addresses.
             silent: Whether the hosts lose power. Otherwise their connections break and new ones are refused.
 
         Returns:
@@ -72,7 +71,6 @@ class VirtualFaults(VirtualHosts):
         seat.
 
         Args:
-            members: The members or programs.
             grace: Seconds after which a process is killed.
 
         Returns:
@@ -121,7 +119,6 @@ class VirtualFaults(VirtualHosts):
         """Stop processes until :meth:`resume` or the end of the fault, as SIGSTOP does. Clocks keep running.
 
         Args:
-            members: The members or addresses.
             sleep: Whether the whole hosts sleep. Then ``loop.time()`` and all timers stand still, as on
                 Linux, while leases and the wall clock advance.
         """
@@ -178,9 +175,7 @@ class VirtualFaults(VirtualHosts):
     def cut(self, source: Hosts, target: Hosts) -> ActiveFault:
         """Drop the packets of one direction until :meth:`heal` or the end of the fault.
 
-        Args:
-            source: A member, an address, a list of these, or None for all present hosts.
-            target: The receivers, in the same form as ``source``.
+        Here, None stands only for the hosts that exist now.
         """
         sources, targets = self._hosts(source), self._hosts(target)
         self.note(text := f"cut from {list_names(sources)} to {list_names(targets)}")
@@ -212,13 +207,10 @@ class VirtualFaults(VirtualHosts):
         """Set the latency, bandwidth or loss in one direction; by default on all current and future links.
 
         Args:
-            source: A member, an address, a list of these, or None for all hosts.
-            target: The receivers, in the same form as ``source``.
             latency: Seconds for one way, or a pair (minimum, maximum). Initially 0.2 to 1 ms.
             bandwidth: Bytes per second for each pair of hosts, shared by its connections. Initially ``inf``.
             loss: The fraction of packets that are lost, from 0 to 1. As in TCP, a lost packet is sent again
                 after a timeout that doubles from 0.2 s, and holds up the rest of its connection.
-            both: Whether to apply the same values in the opposite direction.
 
         Returns:
             The fault. Ending it restores the values that other calls have set.

@@ -23,6 +23,9 @@ What is left out, and why nothing is missed:
   alike but for coordinators, whose index is part of the rank. So their states are kept sorted.
 
 ``test_reduction.py`` compares all this with a search that leaves nothing out but the votes.
+
+The tests search five members with two classic rounds, and three with three. With restarts, they search two
+members with two rounds, and three with one.
 """
 
 from collections.abc import Iterator

@@ -28,9 +28,8 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             async with locks.hold(f"refresh:{user}", timeout=5) as held:
                 await refresh(user, held.token)
 
-    A lock stays held while its holder's lease is valid, even if other members fail. Keep the context open for
-    the life of the member: entering and exiting it each cost a view change, but acquiring a lock does not.
-    When the context exits or the member closes, the tasks that hold locks are cancelled and awaited.
+    ``docs/guides/locks.md`` has the guarantees and the limits. When the context exits or the member closes,
+    the tasks that hold locks are cancelled and awaited.
 
     **The lock server.** One member, the lock server or *grantor*, serves all locks of a context. It keeps a
     connection to each member that has entered the context; a limit of 1,024 file descriptors is enough for
@@ -39,9 +38,9 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
     When another member becomes the grantor, held locks and waiting requests are preserved. Requests from
     different members may change their order. The holder keeps its lock in all of these cases:
 
-    - If the grantor leaves, waiters wait for one view change, plus 1.1 lease durations if some member is
+    - If the grantor leaves, waiters wait for one view change, plus the expiry of a lease if some member is
       unresponsive.
-    - If the grantor crashes or is cut off, waiters wait until 1.1 lease durations after its removal.
+    - If the grantor crashes or is cut off, waiters wait for its failover, as for a singleton's.
     - If the link between the grantor and a member breaks, waiters wait 3 to 6 s for that member, until a
       third member relays its messages.
     - If a waiter's event loop hangs, the others skip that waiter once its ``timeout`` has passed.

@@ -71,18 +71,11 @@ def require_name(field: str, name: object, prefix: str = "") -> None:
 
 @named_in("rapid")
 class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)
-    """Publish messages and send requests to the members on a topic. No lease or quorum is needed::
-
-        async def handle(sender: rapid.Member, payload: bytes) -> None:
-            cache.pop(payload, None)
-
-        async with rapid.messages(cluster, "cache", handle, missed=cache.clear) as peers:
-            peers.publish(b"user:42")
+    """Publish messages and send requests to the members on a topic. No lease or quorum is needed.
 
     A published message reaches each listener, this member included, **at most once and in its sender's
-    order**. Nothing is stored. If a listener may have missed a message, its ``missed`` is called, after the
-    sender's earlier messages and before its later ones. ``docs/guides/messages.md`` covers caches, limits and
-    costs.
+    order**. If a listener may have missed a message, its ``missed`` is called. ``docs/guides/messages.md``
+    covers caches, limits and costs.
 
     **When missed is called.** To notice a sender that is cut off, each listener polls a few other members,
     its *neighbours*. Polls are rate-limited, so with more than 60 members ``missed`` may come later than this
@@ -108,8 +101,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     **Entering and exiting.** Entering the context contacts every member, and waits up to 1 s for answers.
     Exiting refuses new calls, sends the remaining messages, and gives up on a listener that makes no progress
-    for 2 s. Running handlers get 3.2 s, except those whose caller is out of the view, and are then cancelled.
-    Nested contexts share ``settings.stop_timeout`` for these waits, so flush a large backlog first.
+    for 2 s. These waits, and that for running handlers, share ``settings.stop_timeout``
+    (``docs/reference/stops.md``), so flush a large backlog first.
 
     One sender's messages may share a task, so a late cancellation of that task fails the message that is then
     running.
@@ -334,10 +327,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             timeout: Seconds to wait; None for no timeout.
 
         Raises:
-            NotExecuted: The handler did not run, for instance because the member is not in the context;
-                :class:`Overloaded` when a limit was reached.
-            OutcomeUnknown: The handler may have run.
-            HandlerError: The handler raised an exception.
+            CallError: As for :meth:`rapid.shards.call`. It is :class:`NotExecuted` if the member is not in
+                the context.
             StateError: The context is not entered.
         """
         timeout = to_seconds("timeout", timeout)

@@ -56,10 +56,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     renaming and wrong clocks.
 
     If a job raises an exception, it is logged and counted as ``ticks_failed``, and the tick is not retried.
-    The rest of a failed ``gather()`` is cancelled before the next tick; the job's other tasks keep running.
-    A job is cancelled, with all its tasks, if its owner loses the lease.
-
-    A duration is a number of seconds, a ``timedelta``, or text such as ``"5m"``.
+    ``docs/guides/fencing.md`` says when the job and its tasks are cancelled.
 
     **Cron syntax.** An expression may contain names of days and months, ``?``, ``@daily``, a ``CRON_TZ=``
     prefix and a comment. ``timezone`` also accepts an offset such as ``"+02:00"``. A step counts from the
@@ -81,8 +78,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         timeout: How long a job may run. It is then cancelled, and its tick has failed.
         at_least_once: Whether to repeat a tick, however late, when its member failed or lost its lease
             before the job ended. By default a tick starts at most once.
-        role: Only members with this ``role`` in their metadata run the job.
-        where: Only members for which this returns True run the job.
+        role, where: Select the members that may run the job, as for :class:`rapid.singleton`.
         handoff_timeout: How long a running job gets to finish when the context ends or the member is sick.
             It is cancelled afterwards. If the schedule moves for another reason, such as a join, the next
             owner waits for the job, for up to a day.

@@ -3,6 +3,8 @@
 Each member has a file, named by its time of registration, and locks it for as long as it runs. The file has
 one JSON object on each line; later lines add a node id, or change whether the member is a seed. A seed
 touches its file at each ``HEARTBEAT``, because a suspended process keeps its lock.
+
+The files of processes that have exited are deleted after a minute.
 """
 
 import asyncio

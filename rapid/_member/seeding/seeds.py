@@ -1,4 +1,16 @@
-"""Looks up the seeds: calls the provider and resolves host names, at every attempt to join."""
+"""Looks up the seeds: calls the provider and resolves host names, at every attempt to join.
+
+A member resolves a seed's name at these intervals:
+
+- Every 1 to 2 s: any member offers exclusive work. The ownership proof needs these look-ups, because a second
+  cluster may start at a new address of that name. Only the first 20 members ask so often.
+- About every second: one of the name's addresses is not a member, or the quorum is lost.
+- 14 times in each ``wait``: it has a witness.
+- About every 5 s: it has joined less than 20 s ago.
+- Every 10 to 17.5 s: otherwise, with up to four members. Larger clusters share these look-ups at random, and
+  together make fewer than one a second. An idle cluster thus notices that its name has moved to a new
+  cluster, within the 20 s in which the new members still move by themselves.
+"""
 
 import asyncio
 import logging
@@ -169,9 +181,6 @@ def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
     answered. Clusters that are founded simultaneously normally merge before they start exclusive work.
     However, replicas meet by chance, so both could start work first. This is very unlikely if the balancer
     spreads connections evenly, but the ownership proof does not rule it out.
-
-    Args:
-        seeds: The addresses, as ``host:port`` or endpoints.
 
     Raises:
         EndpointError: A seed is not a valid address, has port 0, or is a wildcard address.

@@ -10,6 +10,10 @@ leases only with *clearance*. It obtains that by a *census*, in which every addr
 or refuses the connection, or from a member of its cluster that has clearance. A replacement cluster therefore
 works only after the old one has stopped. docs/internals/ownership.md, "With a witness", has the rules, the
 proof and its conditions.
+
+With over 20 peers, or over five during the witness's wait, a member leaves the census to the first listed
+member, and waits for the answer of that member or of a cleared subject. After a look-up for each 8 peers, and
+at least three, the next listed member that has not just started takes a census too.
 """
 
 from collections.abc import Sequence

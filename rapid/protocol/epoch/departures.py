@@ -1,4 +1,9 @@
-"""Keeps a voter's leave or demotion from costing the cluster its quorum."""
+"""Keeps a voter's leave or demotion from costing the cluster its quorum.
+
+The leaving voter keeps its state file until the decision, because its vote may still be needed. If the
+remaining voters are not a majority of the previous ones, they could not reconstruct the decision from their
+own votes. The leaving voter then keeps its file until another member has learned the decision.
+"""
 
 from collections.abc import Sequence
 from math import inf

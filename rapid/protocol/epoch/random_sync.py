@@ -1,4 +1,8 @@
-"""Exchanges state with random members, and derives from their answers whether a majority is reachable."""
+"""Exchanges state with random members, and derives from their answers whether a majority is reachable.
+
+Members do this once a classic round has started, because a mass failure can disconnect the rings. Only voters
+compare digests, so a non-voter instead resends its reports to a random voter (``resend.py``).
+"""
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property

@@ -13,8 +13,37 @@ to every other. So at a first join with a long list:
 5. A candidate with an older list counts only the new seeds that ask it. So in an election, a seed that hears
    no broadcast *searches* the front of the list, a little further each time.
 
-docs/internals/design.md, "Who waits for whom", says what ends each wait. The constants count in
-``join_attempt_timeout``.
+A busy seed looks like a silent one, and may be busy with the whole list. So the *patience* P is 1 s for each
+32 seeds, between 1 and 7.5 s. The constants count in ``join_attempt_timeout``, and these times assume its
+default of 1 s:
+
+- A joiner with a short list waits 0.25 s for a silent, hung or cut-off seed. A non-seed may be one of a
+  crowd, so it waits 1.25 s, and under CPU load or from the third seed on, up to 4 s. A seed that completes
+  the handshake is only busy, and gets 7 s.
+- A joiner with a long list waits for a silent first seed until P has passed, or a broadcast or a member's
+  probe arrives. It then asks its neighbours, each for 1 s, or under CPU load up to 4 s. A seed also waits for
+  a first seed that refuses connections, and may be about to start, but only 100 times as long as the refusal
+  took.
+- A refusal for another name ends any wait. With a witness, a majority may then have to wait 3 s or P.
+- A non-seed, or a joiner in a crowd, waits for news of a cluster from a seed that is in none yet: 1 s for
+  each 16 joiners, from 1 to 15 s, or with a long list P. If the election needs more processes than seeds, it
+  waits only for the lowest seed.
+- The deputy waits until the first seed abstains or has another name. If that seed refuses connections, the
+  deputy waits 1 s for each 128 seeds, and if it is silent, 0.25 s more. Otherwise it waits 2 P from its first
+  request.
+- A later seed broadcasts when no earlier one has asked it for 2 P, or 3 s more since the last request, and
+  half a second for each doubling of its rank. The earlier seed may be dead, hung, unable to send, or have
+  another list. A non-voter, or in an election a seed that cannot receive, says that it abstains, and then
+  holds back only non-voters.
+- In an election, a seed that the candidate does not list waits 3 s and 2 P. It then asks the first five
+  seeds, and five more after each such wait.
+- A broadcaster may found a cluster only after P without a further answer, since any seed may be in one.
+- A candidate waits for a lower seed that answers until that seed abstains, or asks for nothing for 3 s.
+- A voter keeps its vote until the candidate has sent no request for 3 s. A silent candidate may have won and
+  be busy, so it gets 1 s more for each 32 joiners or seeds, up to 7.5 s.
+- A lower seed that does not win, as with an outdated list, gets 3 s or P if the other seeds can elect without
+  it. The next seed then *challenges* it, and the voters let their votes expire. Each further seed follows
+  after 9 s and P.
 """
 
 from collections.abc import Sequence

@@ -22,14 +22,13 @@ POLL = 0.02
 class Lease:
     """A time-limited permission to do exclusive work. It never blocks, and can be used on any thread.
 
-    Each shard and singleton has its own lease, which ``cluster.lease`` returns inside that work.
-    The lease expires before another member may start the same work, and the library cancels the work in time.
-    Call ``lease.check()`` before a step that cannot be undone, and in threads, which cannot be cancelled.
-    ``docs/guides/fencing.md`` shows how to write such work.
+    Each shard and singleton has its own lease, which ``cluster.lease`` returns inside that work. The lease
+    expires before another member may start the same work. Call ``lease.check()`` before a step that cannot be
+    undone, and in threads, which cannot be cancelled. ``docs/guides/fencing.md`` shows how to write such
+    work.
 
     Elsewhere ``cluster.lease`` is the member's lease. It is renewed while there is exclusive work, and inside
-    ``with cluster.lease:``. A valid lease means that a majority has just confirmed this member's view, so a
-    service can use it to stop answering when it is cut off. For that purpose, keep the block open.
+    ``with cluster.lease:``. A valid lease means that a majority has just confirmed this member's view.
 
     **Delays that an owner survives.** An owner keeps its work through a pause, when a minority of the voters
     fails, and when the view changes while a voter is unresponsive, unless failure detection removes the owner
@@ -65,8 +64,7 @@ class Lease:
     A shard or singleton cancels its remaining tasks when the lease is lost, or in a hand-off after ``save``
     and before the next owner starts. In a planned end, a task inside ``asyncio.shield`` first gets a tenth of
     the lease duration to finish. Timers, servers and threads keep running, but their later tasks are
-    cancelled before they start. Locks and schedules do the same when they lose the lease, and after a normal
-    end only with ``cancel_tasks=True``.
+    cancelled before they start.
     """
 
     def __init__(self, until: Callable[[], float], shared: MemberLease | None = None) -> None:

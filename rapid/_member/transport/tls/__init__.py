@@ -29,19 +29,17 @@ type Name = str | IPv4Address | IPv6Address
 class TLS:
     """Encryption and authentication between members: ``Cluster(..., tls=TLS.from_secret(secret))``.
 
-    The constructor takes PEM files instead of a secret. A member's certificate must name its advertised
-    host. It must be valid for server authentication and, with ``mutual``, for client authentication. The
-    files are checked at each new connection, and reloaded if one has changed. If the new files do not match
-    each other, the error is logged and counted, and the last valid files stay in use. Relative paths refer
-    to the working directory at the member's start.
+    The constructor takes PEM files instead of a secret. It reloads them at each new connection if one has
+    changed; ``docs/operations/tls.md`` covers rotation. Relative paths refer to the working directory at the
+    member's start.
 
     **Certificates.** The files must meet these requirements:
 
     - The key must be unencrypted and allowed to sign. RSA, P-256 and P-384 always work; the installed gRPC
       decides on other keys and unusual chains.
-    - A member's certificate must be valid for both server and client use. Its alternative names must include
-      the advertised host, or ``server_name`` if that is set. Otherwise ``start()`` raises ``TLSError``. The
-      common name does not count, and a trailing dot makes no difference.
+    - A member's certificate must be valid for server use and, with ``mutual``, for client use. Its
+      alternative names must include the advertised host, or ``server_name`` if that is set. Otherwise
+      ``start()`` raises ``TLSError``. The common name does not count, and a trailing dot makes no difference.
     - A client's certificate needs only client use, and no name.
 
     PyPI's grpcio has BoringSSL, which rejects the following. Builds with OpenSSL, such as conda-forge's,
@@ -52,10 +50,9 @@ class TLS:
     - name constraints on IP addresses, above a certificate with such an address
     - certain critical extensions, or an expired root above a trusted intermediate authority
 
-    For an unusual chain, ``TLS()`` tries a handshake on loopback in a child process, and refuses the files if
-    it fails. If it cannot run, as in a frozen application, a start logs a warning, and a reload keeps the
-    previous files. A reload also uses these until the handshake has ended. Only the member's own chain is
-    checked.
+    ``TLS()`` tests an unusual chain in a child process, and refuses the files if the handshake fails. If it
+    cannot run, as in a frozen application, a start logs a warning, and a reload keeps the previous files. A
+    reload also uses these until the handshake has ended. Only the member's own chain is checked.
 
     **Rotation.** A member cannot detect a ``ca`` file that was truncated exactly between two certificates.
     ``TLS()`` warns of two authorities that gRPC cannot tell apart. To renew the authority with its old key
@@ -71,8 +68,7 @@ class TLS:
 
     ``cluster_name`` is not a password: a member tells it to every process that it refuses.
 
-    The library's own thread answers, so you get a report even while the application is blocked, unless it
-    holds the GIL. The list of ``rapid members`` is always one whole view, which arrives in pages.
+    The library's own thread answers, so you get a report even while the application's event loop is blocked.
 
     A member answers ten status requests per second, in bursts of up to 20, and fewer if they would take more
     than 5 % of its thread's time. It refuses further requests. Each page of ``rapid members`` counts as a
@@ -145,9 +141,7 @@ class TLS:
         - An empty value, so that a failed ``$(cat ...)`` does not leave the port unprotected.
         - A value with fewer than 32 characters, or fewer than 8 different ones.
         - A value that consists mostly of words and patterns, such as
-          ``change-me-to-a-long-random-value-in-production``. The check measures the value's length, but
-          counts each separate word as only one character, and each repetition or sequence such as ``abcd`` as
-          two. This reduced length must be at least 20.
+          ``change-me-to-a-long-random-value-in-production``.
         - English words that are run together, or a sequence of neighbouring keys on a keyboard.
         - A path, a URL, or a reference that your platform has not resolved, such as ``arn:aws:...``.
         - Text that contains anything other than printable ASCII, or that begins with ``RAPID_SECRET=``.
@@ -164,8 +158,7 @@ class TLS:
 
         Args:
             secret: At least 32 random characters or bytes, for example from ``openssl rand -hex 32``. A
-                string is parsed like ``RAPID_SECRET``: surrounding spaces are ignored, and further secrets
-                may follow a comma.
+                string is parsed like ``RAPID_SECRET``.
             also_accepted: Other secrets that peers may use, during a rotation.
 
         Raises:
@@ -177,8 +170,8 @@ class TLS:
     def from_secret_file(path: str | os.PathLike[str]) -> TLS:
         """Like :meth:`from_secret`, but read a file with one secret per line. The member uses the first.
 
-        The file is reloaded when it changes, so a rotation needs no restart. If the new contents are not
-        valid, the error is logged and counted, and the previous secrets stay in use.
+        The file is reloaded when it changes. If the new contents are not valid, the error is logged and
+        counted, and the previous secrets stay in use.
 
         Raises:
             TLSError: The file cannot be read, or a secret is weak.

@@ -1,4 +1,8 @@
-"""Judges whether a secret is easy to guess. This finds what people type; it cannot prove randomness."""
+"""Judges whether a secret is easy to guess. This finds what people type; it cannot prove randomness.
+
+The check measures the value's length, but counts each separate word as only one character, and each
+repetition or sequence such as ``abcd`` as two. This reduced length must be at least 20.
+"""
 
 import re
 from itertools import pairwise
