@@ -3,7 +3,9 @@
 ``Reinforcement`` gives it a verdict: it *expires*, is *dismissed*, or its reports are *suppressed*.
 ``SubjectReports`` explains these three.
 
-Reports can be suppressed after one ``reinforcement_timeout``, and the other verdicts come after two.
+After one ``reinforcement_timeout``, reports are suppressed and not echoed if they all come from one observer,
+or from observers that are themselves reported on as many rings. After two, the subject is dismissed if
+observers on L rings have objected, and otherwise expires.
 """
 
 from rapid.detection.credibility import Credibility
