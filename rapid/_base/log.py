@@ -95,8 +95,8 @@ class Log:
 
     def _log(self, level: int, event: str, fields: dict[str, Any], *, last_resort: bool = False) -> None:
         try:
-            if isinstance(reason := fields.get("reason"), str):
-                fields["reason"] = str(reason)  # serializers refuse the subclass that carries the causes
+            if fields.get("reason") is not None:
+                fields["reason"] = str(fields["reason"])  # callers may pass a Reason, and handlers get text
             if self.tap is not None and not self.tap(level, event, fields):
                 return
             if _uses_structlog():

@@ -1,6 +1,11 @@
-"""Reasons: texts for people that carry their causes as values, so that code never matches on wording."""
+"""Reasons: a text for people beside its causes, so that code never matches on wording."""
 
+from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import Enum, auto
+from typing import override
+
+lazy from rapid.overlay.member import Endpoint
 
 
 class Cause(Enum):
@@ -30,30 +35,52 @@ class Cause(Enum):
     BUSY = auto()  # a peer's process runs, but its library does not answer
     TLS = auto()
     OTHER_NAME = auto()  # a seed has another cluster name
+    CONNECTION_REFUSED = auto()  # no process listens at the peer's address
+    CLOSED = auto()  # the peer has closed the connection at once, and not because of TLS
+    CLOSED_UNEXPLAINED = auto()  # the same, but TLS is not ruled out
+    STOPPED = auto()  # a durable peer has announced a planned stop
+    DISMISSED = auto()  # a seed has closed a joiner's stream to make room for another
+    OUT_OF_RESOURCES = auto()  # this process has no descriptor, port or buffer for a connection
 
 
-class Reason(str):
-    """A string with ``causes``. Each source is a ``Cause``, or a quoted ``Reason`` whose causes it inherits.
+@dataclass(frozen=True, slots=True, init=False)
+class Reason:
+    """Why something has failed or waits. Code reads ``causes``; people and applications get ``str(reason)``.
 
-    String operations return a plain ``str`` without causes. Give applications only ``str(reason)``, because
-    serializers refuse subclasses.
+    Each source is a ``Cause``, or a quoted ``Reason`` whose causes this one inherits.
     """
 
-    causes: dict[Cause, str]
+    text: str
+    causes: frozenset[Cause]
+    remedy: str
+    """The advice that follows the text; empty if the text includes it, or there is none."""
+    silent_seeds: frozenset[Endpoint]
+    """The seeds that the remedy takes to be down."""
 
-    def __new__(cls, text: str, *sources: Cause | str | None) -> Reason:
-        self = super().__new__(cls, text)
-        self.causes = {}
-        for source in sources:
-            self.causes |= {source: text} if isinstance(source, Cause) else get_causes(source)
-        return self
+    def __init__(
+        self,
+        text: str,
+        *sources: Cause | Reason | None,
+        remedy: str = "",
+        silent_seeds: Iterable[Endpoint] = (),
+    ) -> None:
+        causes: set[Cause] = set()
+        for source in filter(None, sources):
+            causes |= {source} if isinstance(source, Cause) else source.causes
+        object.__setattr__(self, "text", text)
+        object.__setattr__(self, "causes", frozenset(causes))
+        object.__setattr__(self, "remedy", remedy)
+        object.__setattr__(self, "silent_seeds", frozenset(silent_seeds))
+
+    @override
+    def __str__(self) -> str:
+        return f"{self.text}; {self.remedy}" if self.remedy else self.text
+
+    def prefix(self, words: str) -> Reason:
+        """Return the same reason, with these words before its text."""
+        return Reason(words + self.text, self, remedy=self.remedy, silent_seeds=self.silent_seeds)
 
 
-def get_causes(text: str | None) -> dict[Cause, str]:
-    """Return the causes of a text, each with the part of the text that states it."""
-    return text.causes if isinstance(text, Reason) else {}
-
-
-def combine(*texts: str | None) -> Reason:
-    """Join the texts that are not empty, and keep their causes."""
-    return Reason("; ".join(filter(None, texts)), *texts)
+def combine(*reasons: Reason | None) -> Reason:
+    """Join the reasons into one text, and keep their causes."""
+    return Reason("; ".join(str(reason) for reason in reasons if reason is not None), *reasons)

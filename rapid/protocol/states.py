@@ -42,7 +42,7 @@ class Joining:
         return _earliest(self.attempt, self.timer, self.leave)
 
     @property
-    def reason(self) -> str:
+    def reason(self) -> Reason:
         """The reason why joining is taking long."""
         return self.attempt.reason
 
@@ -78,13 +78,13 @@ class Rejoining:
         return _earliest(self.check, self.probation, self.attempt, self.timer, self.forcing, self.leave)
 
     @property
-    def reason(self) -> str:
+    def reason(self) -> Reason:
         """The reason why rejoining is taking long."""
         step = self.check or self.attempt
         if self.probation is None:
-            return step.reason if step else ""
-        obstacle = step.reason if step else self.probation.obstacle
-        return combine(obstacle, Reason(self.probation.reason, Cause.PROBATION))
+            return step.reason if step else Reason("")
+        fault = Reason(self.probation.obstacle) if self.probation.obstacle else None
+        return combine(step.reason if step else fault, Reason(self.probation.reason, Cause.PROBATION))
 
     @property
     def has_ended(self) -> bool:

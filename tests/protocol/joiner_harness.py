@@ -89,7 +89,7 @@ class JoinerHarness:
             case FoundCluster():
                 self.founded = self.now
             case GaveUp(reason):
-                self.failed = reason
+                self.failed = str(reason)
 
     def requests(self, kind: type[Message]) -> list[tuple[float, Endpoint]]:
         return [(when, to) for when, to, message in self.sent if isinstance(message, kind)]

@@ -49,7 +49,7 @@ def test_a_seed_at_its_limit_of_connections_admits_all_and_says_why_they_wait():
     world, _ = starved(100, 100, load=1, connections=30)
 
     def is_told():
-        return any("are waiting to join" in (process.node.join_problem or "") for process in world.live)
+        return any("are waiting to join" in str(process.node.join_problem) for process in world.live)
 
     assert world.run_until(is_told, 10)
     world.expect_agreement(60)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Outranked, VotersMissing
+from rapid.protocol.reasons import Reason
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import Change, Evicted, QuorumRestored, ViewChange, ViewGap
 
@@ -29,12 +30,12 @@ class Conditions:
         self.seats: tuple[Endpoint, ...] = ()
         self.unreachable: tuple[Endpoint, ...] = ()
         self.tls_warnings: tuple[str, ...] = ()
-        self.blocked: str | None = None
+        self.blocked: Reason | None = None
         """Why this member's exclusive work or locks cannot proceed, although the member is healthy."""
         self.sick: str | None = None
         """Why the member fails its self-check."""
         self.health_check_differs: tuple[Endpoint, ...] = ()
-        self.delay: str | None = None
+        self.delay: Reason | None = None
         """Why the member has not joined yet, or was evicted."""
         self.founding_problem: str | None = None
         """Why no new cluster was founded after this member's cluster lost its voters, with a remedy."""
@@ -54,8 +55,8 @@ class Conditions:
             case Evicted(rejoining=True):
                 self.missing = VotersMissing((), 0)
 
-    def add_to(self, found: MemberStatus) -> MemberStatus:
-        """Return ``found`` with these conditions added. The first one that applies sets its ``reason``."""
+    def add_to(self, found: MemberStatus) -> tuple[MemberStatus, Reason | None]:
+        """Return ``found`` with these conditions added, and the value of which its ``reason`` is the text."""
         if not self.confirmed and found.state is MemberState.HEALTHY:
             found = replace(found, state=MemberState.QUORUM_LOST)
         found = replace(
@@ -68,20 +69,21 @@ class Conditions:
             tls_warnings=self.tls_warnings,
             health_check_differs=self.health_check_differs,
         )
-        if self.delay and found.state in (MemberState.JOINING, MemberState.EVICTED):
-            found = replace(found, reason=found.reason or str(self.delay))
+        reason = Reason(found.reason) if found.reason else None
+        if found.state in (MemberState.JOINING, MemberState.EVICTED):
+            reason = reason or self.delay
         if self.missing.voters:
-            found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
+            found, reason = replace(found, missing_voters=self.missing.voters), Reason(str(self.missing))
         if problem := self.founding_problem:
-            found = replace(found, reason=f"its cluster has ended, and none replaces it: {problem}")
+            reason = Reason(f"its cluster has ended, and none replaces it: {problem}")
         if (rival := self.outranked.rival) is not None:
-            found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
+            found, reason = replace(found, outranked_by=str(rival)), reason or Reason(str(self.outranked))
         if sick := self.sick:
-            found = replace(found, sick=sick, reason=found.reason or f"it fails its self-check: {sick}")
+            found, reason = replace(found, sick=sick), reason or Reason(f"it fails its self-check: {sick}")
         if (blocked := self.blocked) and found.state is MemberState.HEALTHY:
-            found = replace(found, work_blocked=True, reason=found.reason or str(blocked))
+            found, reason = replace(found, work_blocked=True), reason or blocked
         if hangs := tuple(self.hangs.values()):
-            found = replace(found, hung=True, reason=found.reason or hangs[0])
+            found, reason = replace(found, hung=True), reason or Reason(hangs[0])
         if problems := tuple(filter(None, (self.stuck, *self.problems.values()))):
-            found = replace(found, reason=found.reason or problems[0])
-        return found
+            reason = reason or Reason(problems[0])
+        return (found if reason is None else replace(found, reason=str(reason))), reason

@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 from rapid._base.concurrency.originals import monotonic
 from rapid._base.log import log
 from rapid._member.runtime import causes
+from rapid.protocol.reasons import Reason
 lazy from rapid._member.process.gil.selector import GilSelector
 lazy from rapid.settings import Settings
 
@@ -40,7 +41,7 @@ class DiskStall(NamedTuple):
     file: str
     longest: float
 
-    def explain(self) -> str:
+    def explain(self) -> Reason:
         return causes.explain_slow_write(self.file, self.longest)
 
 
@@ -120,6 +121,6 @@ class DiskWatch:
         slow = (stall for stall in self.list_stalls(within) if stall.longest >= self._slow)
         return max(slow, key=lambda stall: stall.longest, default=None)
 
-    def explain(self, within: float) -> str | None:
+    def explain(self, within: float) -> Reason | None:
         """Name the longest slow write of the last ``within`` seconds, with its remedy."""
         return (stall := self.find_slowest(within)) and stall.explain()

@@ -9,6 +9,7 @@ from rapid.detection.alert import Alert, Status
 from rapid.detection.alert_rules import split_by_observer
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, NodeId
+from rapid.protocol.reasons import Reason
 from rapid.views.removals import Heard, Removed, main_reason
 from rapid.views.view import Change, View, ViewChange, ViewGap
 lazy from rapid.overlay.configuration import Configuration
@@ -29,7 +30,7 @@ class Journal:
 
     def __init__(self) -> None:
         self.removals: deque[Removed] = deque(maxlen=REMOVALS)
-        self.evictions: deque[tuple[float, str]] = deque(maxlen=EVICTIONS)
+        self.evictions: deque[tuple[float, Reason]] = deque(maxlen=EVICTIONS)
         """When this member was evicted, and the likely cause."""
         self.planned_stops: BoundedDict[tuple[NodeId, int], None] = BoundedDict(REMOVALS)
         """The node id and view version of each removal that followed an announced stop. The version is needed

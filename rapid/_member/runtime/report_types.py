@@ -61,6 +61,8 @@ class Stall(TypedDict):
     age: float
     gil: bool
     reason: str
+    problem: NotRequired[str]
+    remedy: NotRequired[str]
 
 
 class SlowWrite(TypedDict):

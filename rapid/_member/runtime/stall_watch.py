@@ -14,6 +14,7 @@ from rapid._base.concurrency.originals import monotonic
 from rapid._base.log import log
 from rapid._member.runtime import causes
 from rapid._member.runtime.disk_watch import DiskWatch
+from rapid.protocol.reasons import Reason
 lazy from rapid._member.process.gil.selector import GilSelector
 lazy from rapid._member.runtime.options import Options
 lazy from rapid._member.runtime.services.member_lease import MemberLease
@@ -108,7 +109,7 @@ class StallWatch:
         late = now - self._checked_at - interval
         return Stall(now, late + interval / 2, is_gil=False) if late > PAUSE * interval else self.pause
 
-    def explain_stall(self, within: float, at_least: float) -> str | None:
+    def explain_stall(self, within: float, at_least: float) -> Reason | None:
         """Describe the longest delay of the last ``within`` seconds; None if it was below ``at_least``."""
         stalls, pause = self._list_stalls(within), self._find_pause()
         writes = self.disk.list_stalls(within)
@@ -121,7 +122,7 @@ class StallWatch:
             return write.explain()
         return longest and self._explain(longest)
 
-    def list_notable(self, within: float) -> list[tuple[float, bool, str]]:
+    def list_notable(self, within: float) -> list[tuple[float, bool, Reason]]:
         """Return the longest wait for the GIL and the longest pause, if they could cost a lease.
 
         Each entry has the delay's age in seconds, whether it was a wait for the GIL, and its explanation.
@@ -137,14 +138,14 @@ class StallWatch:
         """The seconds of a delay that is worth a warning."""
         return max(1.0, LEAST_LEFT * self._settings.lease)
 
-    def _explain(self, stall: Stall) -> str:
+    def _explain(self, stall: Stall) -> Reason:
         if not stall.is_gil:
             return causes.explain_pause(stall.seconds)
         return causes.explain_gil_wait(
             f"{stall.seconds:.1f} s", self._find_obstacle(), self._advise(stall.seconds)
         )
 
-    def explain_crowding(self, within: float, at_least: float) -> str | None:
+    def explain_crowding(self, within: float, at_least: float) -> Reason | None:
         """Describe the long GIL waits of the last ``within`` seconds, if they total ``at_least``."""
         notable = NOTABLE * self._settings.probe_timeout
         waits = [one.seconds for one in self._list_stalls(within) if one.is_gil and one.seconds >= notable]

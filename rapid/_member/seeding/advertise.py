@@ -87,7 +87,7 @@ async def _detect_by_seeds(
                     return _choose_interface(bound, listed[0].host)
                 names = ", ".join(map(str, listed[:5]))
                 unroutable = f"no seed resolves to an address with a route, other than loopback ({names})"
-                problem = "; ".join(discovery.seed_errors().values()) or unroutable
+                problem = "; ".join(map(str, discovery.seed_errors().values())) or unroutable
                 await asyncio.sleep(settings.join_attempt_timeout / 2)
     raise _refusal(
         f"{problem} (tried for {timeout:g} s)", "check the seeds, or give the address to advertise"

@@ -8,6 +8,7 @@ from rapid._member.parsing import normalize_address
 from rapid._member.seeding.seeds import resolve
 from rapid._member.transport.resolver import DENIALS, LookUp, explain_delay, explained, is_address
 from rapid.overlay.member import Endpoint
+from rapid.protocol.reasons import Reason
 
 
 class ListedNames:
@@ -18,7 +19,7 @@ class ListedNames:
     """
 
     def __init__(self, timeout: float, look_up: LookUp | None = None) -> None:
-        self.errors: dict[Endpoint, str] = {}
+        self.errors: dict[Endpoint, Reason] = {}
         self._timeout, self._getaddrinfo = timeout, look_up
         self._running: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
         self._failing: set[Endpoint] = set()

@@ -202,6 +202,12 @@ def count_majority(provider: SeedProvider | None) -> int:
     )
 
 
+class _Failure(NamedTuple):
+    reason: Reason
+    kind: type | None
+    """The type of a provider's exception."""
+
+
 class Discovery:
     """Asks a provider for the seeds and resolves their names: every address is a seed.
 
@@ -231,10 +237,10 @@ class Discovery:
         self._uses_late_records = isinstance(provider, SrvProvider)
         self._querying: asyncio.Future[Iterable[str | Endpoint]] | None = None
         """The running or timed-out query for SRV records, kept until its result is used."""
-        self._errors: dict[str, str] = {}
+        self._errors: dict[str, _Failure] = {}
         self._dialling: dict[str, float] = {}
         """When the transport began to resolve each seed's name, if names are left to the transport."""
-        self._dial_errors: dict[str, str] = {}
+        self._dial_errors: dict[str, _Failure] = {}
         """The last error that was logged for each name that the transport resolves."""
 
     async def addresses(self, me: Endpoint, reuse: Reuse | None = None) -> list[Endpoint]:
@@ -283,14 +289,16 @@ class Discovery:
             self._dial_errors.pop(seed, None)
         return found
 
-    def seed_errors(self) -> dict[str, str]:
+    def seed_errors(self) -> dict[str, Reason]:
         """Return the reason for each look-up that currently fails, and why no seed reaches this member."""
         patience = self._timeout / LOOKUP_ATTEMPTS  # after one attempt, the node regards the seed as silent
         slow = {
             seed: explain_delay(patience) for seed, at in self._dialling.items() if clock() > at + patience
         }
-        failed: dict[str, str] = {what: Reason(why, why, Cause.LOOKUP) for what, why in self._errors.items()}
-        return slow | failed | ({"this member": self.loopback_problem} if self.loopback_problem else {})
+        failed = {what: failure.reason for what, failure in self._errors.items()}
+        return (
+            slow | failed | ({"this member": Reason(self.loopback_problem)} if self.loopback_problem else {})
+        )
 
     def close(self) -> None:
         """Cancel all look-ups. A thread that resolves a name ends by itself."""
@@ -308,11 +316,14 @@ class Discovery:
 
         seeds, error = await (attempt if isinstance(self._provider, _StaticProvider) else attempt_apart)(ask)
         if error is not None:
-            late = f"no answer within {self._timeout:g} s" if limit.expired() else None
-            self._report(PROVIDER, late or f"{type(error).__name__}: {error}")
+            if limit.expired():
+                late = Reason(f"no answer within {self._timeout:g} s", Cause.LOOKUP)
+                self._report(PROVIDER, late, asyncio.Timeout)
+            else:
+                self._report(PROVIDER, Reason(f"{type(error).__name__}: {error}", Cause.LOOKUP), type(error))
             return self._seeds
         if not seeds:
-            self._report(PROVIDER, "it returned no seeds")
+            self._report(PROVIDER, Reason("it returned no seeds", Cause.LOOKUP))
         elif not is_late:  # otherwise each slow query would be logged anew
             self._errors.pop(PROVIDER, None)
         return tuple(seeds)
@@ -395,12 +406,14 @@ class Discovery:
         if not done.cancelled():
             done.exception()  # retrieved, because nobody may be waiting for it
 
-    def _report(self, what: str, why: str, errors: dict[str, str] | None = None) -> None:
+    def _report(
+        self, what: str, why: Reason, kind: type | None = None, errors: dict[str, _Failure] | None = None
+    ) -> None:
         self._stats[FAILED] += 1
         errors = self._errors if errors is None else errors
-        before, errors[what] = errors.get(what), why
+        before, errors[what] = errors.get(what), _Failure(why, kind)
         # only the kind of error is compared: its details, such as a duration, may vary
-        if before is None or before.partition(":")[0] != why.partition(":")[0]:
+        if before is None or (before.kind, before.reason.causes) != (kind, why.causes):
             log.warning("seeds cannot be looked up", seed=what, reason=why)
 
 

@@ -116,10 +116,10 @@ class WitnessedDiscovery(Discovery):
         self._details = NO_DETAILS
         self._search = SiblingSearch(-inf, ()) if self._platform and self._platform.searches else None
         self._searching: asyncio.Task[None] | None = None
-        self._search_error: str | None = None
+        self._search_error: Reason | None = None
         self._me: Endpoint
         self._listed: list[Endpoint] = []
-        self._problem: str | None = None
+        self._problem: Reason | None = None
         self._has_answered = asyncio.Event()
         self._asking: asyncio.Task[NoReturn] | None = None
 
@@ -134,7 +134,7 @@ class WitnessedDiscovery(Discovery):
         return self._listed
 
     @override
-    def seed_errors(self) -> dict[str, str]:
+    def seed_errors(self) -> dict[str, Reason]:
         problems = {WITNESS: self._problem, SEARCH: self._search_error}
         return super().seed_errors() | {what: why for what, why in problems.items() if why is not None}
 
@@ -217,5 +217,5 @@ class WitnessedDiscovery(Discovery):
         errors = {str(name): why for name, why in self._names.errors.items()}
         for name, why in errors.items():
             self._report(name, why)
-        self._errors = errors
+        self._errors = {name: self._errors[name] for name in errors}
         return found

@@ -6,16 +6,17 @@ from collections.abc import Sequence
 from contextlib import closing
 lazy import ssl
 
-from rapid.protocol.reasons import Cause, Reason, get_causes
+from rapid.protocol.reasons import Cause, Reason
 
 HELLO_TIMEOUT = 1.0
 """Seconds for the connection that finds out whether a peer speaks TLS."""
-CLOSED = (
+CLOSED = Reason(
     "it closed the connection at once: it is at its limit of connections, is ending, or is a proxy with no"
-    " process behind it"
+    " process behind it",
+    Cause.CLOSED,
 )
-CLOSED_UNEXPLAINED = f"{CLOSED}; or its TLS differs"
-REFUSED = "connection refused"
+CLOSED_UNEXPLAINED = Reason(f"{CLOSED}; or its TLS differs", Cause.CLOSED_UNEXPLAINED)
+REFUSED = Reason("connection refused", Cause.CONNECTION_REFUSED)
 
 _FAILED = "TLS handshake failed"
 _REJECTED = "it closed the connection during the TLS handshake"
@@ -35,9 +36,9 @@ _TLS_RECORDS = (b"\x15\x03", b"\x16\x03")
 """The first bytes of an alert, and of a handshake."""
 
 
-def is_tls_mismatch(reason: str) -> bool:
+def is_tls_mismatch(reason: Reason) -> bool:
     """Return whether the reason for a failed connection shows a running peer whose secret or TLS differs."""
-    return Cause.TLS in get_causes(reason)
+    return Cause.TLS in reason.causes
 
 
 def is_closure(details: str) -> bool:
@@ -50,7 +51,7 @@ def is_misnamed(details: str) -> bool:
     return "hostname verification" in details.lower() or "peer name" in details.lower()
 
 
-async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, secret: bool) -> str:
+async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, secret: bool) -> Reason:
     """Explain a connection that the peer has closed at once, by beginning a handshake on a second one.
 
     A full server, a proxy without a process and a rejected handshake all look the same to gRPC.
@@ -97,7 +98,7 @@ async def _say_hello(addresses: Sequence[str], port: int) -> bytes:
     return b""
 
 
-def handshake_problem(details: str, *, secure: bool, secret: bool = False) -> str | None:
+def handshake_problem(details: str, *, secure: bool, secret: bool = False) -> Reason | None:
     """Explain a handshake that this side has ended; None when TLS was not the reason.
 
     gRPC has no error codes for this, only texts. ``secret`` says whether this member's TLS is derived from a

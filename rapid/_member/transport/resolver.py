@@ -111,13 +111,13 @@ def is_address(host: str) -> bool:
     return parse_ip(host) is not None
 
 
-def explained(error: OSError | UnicodeError) -> str:
+def explained(error: OSError | UnicodeError) -> Reason:
     """Explain to people why a name could not be resolved."""
     why = error.strerror if isinstance(error, OSError) else None
     return Reason(f"its name does not resolve: {why or error}", Cause.LOOKUP)
 
 
-def explain_delay(seconds: float) -> str:
+def explain_delay(seconds: float) -> Reason:
     """Explain to people that a lookup takes too long."""
     return Reason(
         f"its name was not resolved within {round(seconds, 2):g} s", Cause.LOOKUP, Cause.SLOW_LOOKUP

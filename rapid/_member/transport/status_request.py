@@ -7,16 +7,15 @@ from functools import partial
 from ipaddress import ip_address
 
 from rapid._base.grpc_import import grpc
+from rapid._member.transport.failures import read_connection_failure, read_details
 from rapid._member.transport.grpc_options import call_channel_options
-from rapid._member.transport.handshake import is_tls_mismatch
+from rapid._member.transport.handshake import REFUSED, is_tls_mismatch
 from rapid._member.transport.outbound_stream import (
     UnresolvedError,
     await_greeting,
-    explain,
     has_connected,
     resolve,
 )
-from rapid._member.transport.reachability import simplify
 from rapid._member.transport.resolver import explain_delay, is_address
 from rapid._member.transport.status_service import (
     LISTING,
@@ -54,8 +53,8 @@ class Failure(StrEnum):
 class NoStatus(Exception):
     """The error for a member that gave no status. The message is the human-readable reason."""
 
-    def __init__(self, failure: Failure, reason: str) -> None:
-        super().__init__(reason)
+    def __init__(self, failure: Failure, reason: Reason) -> None:
+        super().__init__(str(reason))
         self.failure, self.reason = failure, reason
 
 
@@ -100,7 +99,7 @@ async def _request(
     try:
         async with asyncio.timeout(seconds) as timeout:
             addresses = await resolve(transport.resolver, peer.host, seconds)
-            last = NoStatus(Failure.SILENT, f"no answer within {seconds:g} s")
+            last = NoStatus(Failure.SILENT, Reason(f"no answer within {seconds:g} s"))
             explain_handshake = partial(transport.explain_handshake, addresses=addresses, port=peer.port)
             while True:
                 channel = transport.dial(peer, addresses, call_channel_options(2 * seconds))
@@ -109,7 +108,7 @@ async def _request(
                 except NoStatus as problem:
                     if problem.failure is Failure.REFUSED and _is_mapped_to_loopback(peer.host, addresses):
                         hint = f"{peer.host} resolves to {addresses[0]} here, so try the host's IP address"
-                        raise NoStatus(Failure.REFUSED, f"{problem}; {hint}") from None
+                        raise NoStatus(Failure.REFUSED, Reason(f"{problem}; {hint}")) from None
                     if problem.failure is not Failure.BUSY:
                         raise
                     last = problem
@@ -125,7 +124,7 @@ async def _request(
     except TimeoutError:
         raise last from None
     except (OSError, UnicodeError) as error:
-        reason = error.reason if isinstance(error, UnresolvedError) else str(error)
+        reason = error.reason if isinstance(error, UnresolvedError) else Reason(str(error))
         raise NoStatus(Failure.SILENT, reason) from None
 
 
@@ -140,7 +139,7 @@ async def _ask(
     seconds: float,
     metadata: tuple[tuple[str, str], ...],
     take: Callable[[bytes], bool],
-    explain_handshake: Callable[[str], Awaitable[str | None]],
+    explain_handshake: Callable[[str], Awaitable[Reason | None]],
 ) -> None:
     call = channel.stream_stream(STATUS_METHOD)(metadata=metadata)
     try:
@@ -148,20 +147,22 @@ async def _ask(
             while isinstance(frame := await call.read(), bytes):
                 if take(frame):
                     return
-            raise NoStatus(Failure.INVALID, "it ended the request without a complete answer")
+            raise NoStatus(Failure.INVALID, Reason("it ended the request without a complete answer"))
     except ENDED:
         pass  # the status says why
     code, details = await call.code(), str(await call.details() or "")
     if code is grpc.StatusCode.RESOURCE_EXHAUSTED and details == TOO_MANY:
-        raise NoStatus(Failure.BUSY, details)
+        raise NoStatus(Failure.BUSY, Reason(details))
     if code is grpc.StatusCode.PERMISSION_DENIED and details == NOT_A_MEMBER:
-        raise NoStatus(Failure.DENIED, details)
+        raise NoStatus(Failure.DENIED, Reason(details))
     if code is not grpc.StatusCode.UNAVAILABLE:
-        raise NoStatus(Failure.INVALID, f"it does not answer as a member does: {explain(details)}")
+        raise NoStatus(
+            Failure.INVALID, Reason(f"it does not answer as a member does: {read_details(details)}")
+        )
     if "refused" in details.lower():
-        raise NoStatus(Failure.REFUSED, "connection refused")
+        raise NoStatus(Failure.REFUSED, REFUSED)
     if "http1" in details or "parsing HTTP/2" in details:
-        raise NoStatus(Failure.INVALID, "it does not speak gRPC")
+        raise NoStatus(Failure.INVALID, Reason("it does not speak gRPC"))
     if problem := await explain_handshake(details):
         raise NoStatus(Failure.TLS if is_tls_mismatch(problem) else Failure.CLOSED, problem)
-    raise NoStatus(Failure.SILENT, simplify(explain(details)))
+    raise NoStatus(Failure.SILENT, read_connection_failure(details))

@@ -144,11 +144,11 @@ class Witness:
         """Whether the last probes of the replicas showed that this cluster can never agree again."""
         return self._ended is not None and self._ended is self._context.configuration
 
-    def obstacle(self, now: float) -> str | None:
-        """Return why this member takes no part in exclusive work, as text for people; or None."""
+    def obstacle(self, now: float) -> Reason | None:
+        """Return why this member takes no part in exclusive work, or None."""
         listing = self._listing
         if not self.is_listed(now):
-            return f"the witness has not listed {self._context.me} for {listing.validity:.0f} s"
+            return Reason(f"the witness has not listed {self._context.me} for {listing.validity:.0f} s")
         if self._is_cleared:
             return None
         if rivals := ", ".join(map(str, self.siblings.find_rivals(now)[:NAMED])):
@@ -159,22 +159,26 @@ class Witness:
                 Cause.OTHER_RELEASE,
             )
         if self._may_resume:
-            return SEARCHING
+            return Reason(SEARCHING)
         if not listing.is_informed and listing.was_interrupted:
-            return f"a look-up has failed or omitted this member in the last {listing.wait:g} s"
+            return Reason(f"a look-up has failed or omitted this member in the last {listing.wait:g} s")
         if not listing.is_informed:
-            return (
+            return Reason(
                 f"the witness has listed this member for less than {listing.wait:g} s; another cluster may"
                 " still be running exclusive work"
             )
         if renamed := ", ".join(map(str, self._find_renamed()[:NAMED])):
-            return f"the witness has listed replicas with another cluster_name: {renamed}; stop one release"
+            return Reason(
+                f"the witness has listed replicas with another cluster_name: {renamed}; stop one release"
+            )
         unaccounted = self._find_unaccounted(now)
         if silent := ", ".join([str(one) for one in unaccounted if one in self._silent_since][:NAMED]):
-            return f"the witness has listed replicas that do not answer: {silent}"
+            return Reason(f"the witness has listed replicas that do not answer: {silent}")
         if unaccounted:
-            return "no member has heard from all replicas that the witness lists; ask the first of them why"
-        return None if self.siblings.is_searched(now) else SEARCHING
+            return Reason(
+                "no member has heard from all replicas that the witness lists; ask the first of them why"
+            )
+        return None if self.siblings.is_searched(now) else Reason(SEARCHING)
 
     def find_silent(self, now: float) -> list[Endpoint]:
         """Return the silent listed addresses outside the view, which would block a check for rivals."""

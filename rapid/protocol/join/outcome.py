@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from rapid.protocol.founding_rules import Rule
+from rapid.protocol.reasons import Reason
 
 
 class FoundCluster(NamedTuple):
@@ -14,7 +15,7 @@ class FoundCluster(NamedTuple):
 class GaveUp(NamedTuple):
     """The attempt has failed: the deadline has passed, or every seed has refused this process."""
 
-    reason: str
+    reason: Reason
 
 
 type Outcome = FoundCluster | GaveUp

@@ -62,7 +62,7 @@ class Move:
         """Record the failure of the attempt to join, if ``outcome`` says that it has given up."""
         if outcome is not None and self.arrival is None:
             assert isinstance(outcome, GaveUp), "an attempt to join a cluster that exists founds none"
-            self.failure = outcome.reason
+            self.failure = str(outcome.reason)
 
     def on_heard(self, peer: Endpoint, theirs: ClusterSummary, now: float) -> None:
         """Handle a peer's summary of its cluster. Any member of the target can admit this process."""

@@ -69,7 +69,7 @@ async def test_a_member_on_loopback_says_once_that_other_hosts_cannot_reach_it(p
     assert [entry["reason"] for entry in logs if entry["event"] == LOOPBACK_ONLY] == [found.loopback_problem]
     assert f"{THERE}:1" in found.loopback_problem
     assert ("/etc/hosts" in found.loopback_problem) is (listen == "node1")
-    assert found.loopback_problem in found.seed_errors().values()
+    assert found.loopback_problem in map(str, found.seed_errors().values())
 
 
 @pytest.mark.slow

@@ -38,7 +38,7 @@ async def test_a_file_is_read_anew_each_time(tmp_path: Path) -> None:
     assert await found.addresses(ME) == at("10.0.0.2")
     path.write_text("# nobody at all\n", encoding="utf-8")
     assert await found.addresses(ME) == []
-    assert found.seed_errors() == {PROVIDER: "it returned no seeds"}
+    assert {what: str(why) for what, why in found.seed_errors().items()} == {PROVIDER: "it returned no seeds"}
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ async def test_a_file_that_is_missing_or_broken(tmp_path: Path, content: bytes |
     else:
         path.write_bytes(content)
     assert await found.addresses(ME) == at("10.0.0.1")
-    assert why in found.seed_errors()[PROVIDER]
+    assert why in found.seed_errors()[PROVIDER].text
     assert stats == {FAILED: 1}
     path.write_text("10.0.0.2:7400", encoding="utf-8")
     assert await found.addresses(ME) == at("10.0.0.2")
@@ -162,7 +162,7 @@ async def test_srv_records_are_asked_for_anew_and_the_last_good_ones_stay(names:
         assert await found.addresses(ME) == at("10.0.0.2")
         del records[name]
         assert await found.addresses(ME) == at("10.0.0.2")
-        assert found.seed_errors()[PROVIDER].startswith("NXDOMAIN: ")
+        assert found.seed_errors()[PROVIDER].text.startswith("NXDOMAIN: ")
         assert stats == {FAILED: 1}
         records[name] = ["0 0 0 ."]
         assert await found.addresses(ME) == [], "the service is not offered"
@@ -244,7 +244,7 @@ async def test_a_program_has_its_own_timeout() -> None:
 async def test_a_program_that_fails(arguments: list[str], why: str) -> None:
     found, stats = looking(discovery.command(arguments))
     assert await found.addresses(ME) == []
-    assert why in found.seed_errors()[PROVIDER]
+    assert why in found.seed_errors()[PROVIDER].text
     assert stats == {FAILED: 1}
 
 

@@ -90,7 +90,9 @@ async def test_a_name_that_does_not_resolve_is_kept_and_told_of_once(names: Name
     assert stats == {FAILED: 2}
     [told] = logs
     assert (told["seed"], told["log_level"]) == ("b.example:7400", "warning")
-    assert found.seed_errors() == {"b.example:7400": "its name does not resolve: Name or service not known"}
+    assert {what: str(why) for what, why in found.seed_errors().items()} == {
+        "b.example:7400": "its name does not resolve: Name or service not known"
+    }
     names.addresses["b.example"] = ["10.0.0.2"]
     assert await found.addresses(ME) == at("10.0.0.2", "10.0.0.1")
     assert not found.seed_errors()
@@ -110,7 +112,7 @@ async def test_a_name_that_no_resolver_takes(host: str) -> None:
     found, stats = looking(discovery.static([f"{host}:7400"]))
     assert await found.addresses(ME) == at(host)
     assert stats == {FAILED: 1}
-    assert "does not resolve" in found.seed_errors()[f"{host}:7400"]
+    assert "does not resolve" in found.seed_errors()[f"{host}:7400"].text
 
 
 async def test_a_resolver_that_hangs_is_not_waited_for_and_not_asked_twice_at_once(names: Names) -> None:
@@ -121,7 +123,9 @@ async def test_a_resolver_that_hangs_is_not_waited_for_and_not_asked_twice_at_on
         assert await found.addresses(ME) == at("a.example", "10.0.0.5")
     assert stats == {FAILED: 3}
     assert names.asked == ["a.example"]
-    assert found.seed_errors() == {"a.example:7400": "its name was not resolved within 0.05 s"}
+    assert {what: str(why) for what, why in found.seed_errors().items()} == {
+        "a.example:7400": "its name was not resolved within 0.05 s"
+    }
     names.held.set()
     assert await found.addresses(ME) == at("10.0.0.1", "10.0.0.5")
     assert names.asked == ["a.example"]
@@ -190,7 +194,7 @@ async def test_the_last_good_answer_stays(answer: Any, why: str) -> None:
     found, stats = looking(registry)
     with capture_logs() as logs:
         assert await found.addresses(ME) == []
-        assert found.seed_errors()[PROVIDER].startswith(why)
+        assert found.seed_errors()[PROVIDER].text.startswith(why)
         assert await found.addresses(ME) == at("10.0.0.1")
         assert not found.seed_errors()
         assert await found.addresses(ME) == at("10.0.0.1")
@@ -216,7 +220,9 @@ async def test_a_provider_that_hangs_is_cancelled() -> None:
     for _ in range(3):
         assert await found.addresses(ME) == at("10.0.0.1")
     assert all(answer.cancelled() for answer in answers)
-    assert found.seed_errors() == {PROVIDER: "no answer within 0.05 s"}
+    assert {what: str(why) for what, why in found.seed_errors().items()} == {
+        PROVIDER: "no answer within 0.05 s"
+    }
     assert stats == {FAILED: 2}
 
 
@@ -226,7 +232,7 @@ async def test_a_provider_that_is_no_async_function() -> None:
 
     found, _ = looking(plain)  # type: ignore[arg-type]  # that is the point
     assert await found.addresses(ME) == []
-    assert found.seed_errors()[PROVIDER].startswith("TypeError: ")
+    assert found.seed_errors()[PROVIDER].text.startswith("TypeError: ")
 
 
 async def test_the_troubles_of_seeds_that_are_none_any_longer_are_forgotten(names: Names) -> None:

@@ -23,7 +23,9 @@ from rapid._member.transport.capacity import (
     capacity,
     descriptor_limit,
 )
+from rapid._member.transport.failures import read_details
 from rapid.overlay.member import Endpoint
+from rapid.protocol.reasons import Cause
 from tests.support.library_loop import on_library_loop
 from tests.support.processes import run_python
 from tests.support.waiting import until
@@ -251,4 +253,4 @@ async def test_only_so_many_streams_are_being_opened_at_a_time(monkeypatch: pyte
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS, errno.EHOSTUNREACH])
 def test_only_a_lack_of_resources_is_this_members_own_fault(code: int) -> None:
     details = f"failed to connect to all addresses; last error: UNKNOWN: {os.strerror(code)}"
-    assert outbound_stream.is_exhaustion(details) is (code != errno.EHOSTUNREACH)
+    assert (Cause.OUT_OF_RESOURCES in read_details(details).causes) is (code != errno.EHOSTUNREACH)

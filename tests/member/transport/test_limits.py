@@ -116,7 +116,7 @@ async def test_an_answer_that_is_never_finished_ends_the_stream(monkeypatch: pyt
         a.say(slow)
         await until(lambda: a.failures)
         assert a.failures == [(slow, False)]
-        assert a.transport.last_error(slow) == "timed out waiting for the rest of a message"
+        assert str(a.transport.last_error(slow)) == "timed out waiting for the rest of a message"
         assert a.stats["malformed:stalled"] == 1
         assert a.transport.held.size == 0
     over.set()

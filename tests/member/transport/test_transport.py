@@ -147,7 +147,7 @@ async def test_a_refused_port_is_reported_as_refused() -> None:
         await until(lambda: a.failures)
         assert a.failures == [(nobody, True)]
         assert a.stats["dropped:stream"] == 2
-        assert a.transport.last_error(nobody) == "connection refused"
+        assert str(a.transport.last_error(nobody)) == "connection refused"
 
 
 @on_library_loop

@@ -46,7 +46,7 @@ def start(stage: ScriptedNetwork, number: int, *seeds: int, **options: Any) -> N
 
 
 def failure(stage: ScriptedNetwork, number: int) -> str | None:
-    failed = [event.reason for event in stage.events[at(number)] if isinstance(event, JoinFailed)]
+    failed = [str(event.reason) for event in stage.events[at(number)] if isinstance(event, JoinFailed)]
     return failed[0] if failed else None
 
 

@@ -30,7 +30,7 @@ def explain_failure(world, joiner):
     world.run(40)
     assert joiner not in world.newest
     (failure,) = (event for _, event in world.processes_of(joiner)[0].events if isinstance(event, JoinFailed))
-    return failure.reason
+    return str(failure.reason)
 
 
 @pytest.mark.parametrize(

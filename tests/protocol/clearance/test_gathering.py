@@ -191,7 +191,7 @@ def test_the_wait_survives_a_restart_with_a_state_file():
     world.start(at(0))
     world.run(10.0)
     (founder,) = world.live
-    assert f"{at(1)}, {at(2)}" in founder.node.work_obstacle(founder.clock(world.now))
+    assert f"{at(1)}, {at(2)}" in str(founder.node.work_obstacle(founder.clock(world.now)))
     world.start(at(1))
     world.expect_agreement(20.0)
     world.run(0.01)  # for that seed's report

@@ -80,7 +80,8 @@ class Replica:
 
     @property
     def obstacle(self):
-        return self.witness.obstacle(self.now)
+        obstacle = self.witness.obstacle(self.now)
+        return obstacle and str(obstacle)
 
 
 def without_quorum(*arguments, **options):

@@ -104,7 +104,7 @@ def refused(blind: Endpoint | None = None, reason: AlertReason | None = None) ->
     stage.script = script
     joiner = stage.add(9, 0)
     assert stage.until(lambda: stage.told(joiner, JoinFailed), 10.0)
-    [told] = [event.reason for event in stage.events[OUTSIDE] if isinstance(event, JoinFailed)]
+    [told] = [str(event.reason) for event in stage.events[OUTSIDE] if isinstance(event, JoinFailed)]
     return told, replies
 
 

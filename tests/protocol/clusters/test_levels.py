@@ -70,7 +70,7 @@ def test_an_older_joiner_is_refused_with_advice(level, others):
     world.start([*crowd, old := world.add("old:1", level=level)])
     world.run(10.0)
     [failed] = list_events(world, old, JoinFailed)
-    assert f"old:1 speaks level {level} of the protocol; {ADVICE}" in failed.reason
+    assert f"old:1 speaks level {level} of the protocol; {ADVICE}" in str(failed.reason)
     assert not any(old in event.configuration for event in list_events(world, hosts[0], Installed))
     assert world.newest.size == 3 + others
 
@@ -81,7 +81,7 @@ def test_a_join_through_an_older_seed_fails_with_the_same_advice():
     world.start(new := world.add("new:1", seeds=hosts))
     world.run(5.0)
     [failed] = list_events(world, new, JoinFailed)
-    assert f"speaks level 8 of the protocol; {ADVICE}" in failed.reason
+    assert f"speaks level 8 of the protocol; {ADVICE}" in str(failed.reason)
     assert world.newest.version == version
 
 
@@ -92,7 +92,7 @@ def test_a_member_gets_no_lease_beside_older_members_and_names_them():
     world.run(20.0)
     assert not work.workers()
     process = world.processes_of(new)[-1]
-    obstacle = process.node.work_obstacle(process.clock(world.now))
+    obstacle = str(process.node.work_obstacle(process.clock(world.now)))
     assert all(part in obstacle for part in (*hosts, f"is below 9; {ADVICE}"))
     for host in hosts:
         world.crash(host)

@@ -91,7 +91,7 @@ def test_a_seat_asks_the_voters_for_its_return_once_its_links_are_good():
     run(process, 10.0)
     assert not process.sent(ObserveRequest)
     [delayed] = process.events(JoinDelayed)
-    assert delayed.reason.startswith("this voter has kept its seat, but none")
+    assert str(delayed.reason).startswith("this voter has kept its seat, but none")
     process.run_answered(20.0)
     due = process.node._parts.state.seat.due
     run(process, due + 2.0)
@@ -104,7 +104,7 @@ def test_a_seat_asks_the_voters_for_its_return_once_its_links_are_good():
     run(process, due + 2.1)
     assert process.sent(ObserveRequest)[-1][1].version == 8
     run(process, 30.0)
-    assert process.events(JoinDelayed)[-1].reason.endswith(
+    assert str(process.events(JoinDelayed)[-1].reason).endswith(
         "but no majority of the voters has agreed on its return"
     )
 

@@ -162,18 +162,18 @@ def refusal(observer: int, detail: str) -> JoinReply:
 
 def test_the_problems_of_a_joiner_are_put_in_words() -> None:
     mine = contacts(0, 1)
-    assert mine.problems(ME) == ""
-    assert mine.problems(Member(at(0), ME.node_id, votes=False)) == (
+    assert str(mine.problems(ME)) == ""
+    assert str(mine.problems(Member(at(0), ME.node_id, votes=False))) == (
         f"; {at(0)} is a seed, but founds no cluster since it does not vote"
     )
     for number, detail in ((5, "no answer"), (6, "other name"), (7, "no answer")):
         mine.on_refused(refusal(number, detail))
-    assert mine.problems(ME) == (
+    assert str(mine.problems(ME)) == (
         f": {at(0)} was refused by its observers {at(5)}, {at(7)} (no answer) and by {at(6)} (other name)"
     )
     mine = contacts(1)
     mine.on_probed(at(9), HERE, is_wanted=False, as_seed=False)
-    assert mine.problems(ME) == (
+    assert str(mine.problems(ME)) == (
         f"; {at(9)} probes {at(0)}, but no seed is known to be in its cluster: "
         "if this process should join that cluster, list that member as a seed, or use cluster_name"
     )
@@ -181,15 +181,15 @@ def test_the_problems_of_a_joiner_are_put_in_words() -> None:
 
 def test_a_joiner_says_why_its_cluster_did_not_admit_it() -> None:
     answer = reply(JoinStatus.SAFE_TO_JOIN, HERE)
-    assert not_admitted(answer, at(0)) == f"cluster {HERE} has not admitted this process yet"
+    assert str(not_admitted(answer, at(0))) == f"cluster {HERE} has not admitted this process yet"
     answer.old_observers, answer.detail, answer.cause = (at(3),), "its quorum is lost", JoinCause.QUORUM_LOST
-    assert not_admitted(answer, at(0)) == (
+    assert str(not_admitted(answer, at(0))) == (
         f"cluster {HERE} has not admitted this process yet: an earlier process at {at(0)} is still a "
         f"member ({at(1)}: its quorum is lost); start its missing voters, or force a new cluster if they are"
         " permanently lost"
     )
     answer.crowd = 345
-    assert f"{at(1)}: 345 " in not_admitted(answer, at(0))
+    assert f"{at(1)}: 345 " in str(not_admitted(answer, at(0)))
 
 
 # -- rounds, and their time
@@ -302,9 +302,9 @@ def test_a_twin_is_named_until_its_own_address_is_cleared(clear):
     mine = contacts(1, 2)
     mine.on_seed_answered(at(1), reply(JoinStatus.NOT_A_MEMBER, None, at(0)))
     clear(mine, at(2))
-    assert f"this one and the one at {at(1)}" in mine.problems(ME)
+    assert f"this one and the one at {at(1)}" in str(mine.problems(ME))
     clear(mine, at(1))
-    assert mine.problems(ME) == ""
+    assert str(mine.problems(ME)) == ""
 
 
 def test_all_obstacles_are_named_together_with_their_remedies():
@@ -312,7 +312,7 @@ def test_all_obstacles_are_named_together_with_their_remedies():
     mine.on_seed_answered(at(1), reply(JoinStatus.NOT_A_MEMBER, None, at(0)))
     assert not mine.on_probed(at(7), ELSEWHERE, is_wanted=False, as_seed=False)
     mine.on_answered(replace(reply(JoinStatus.NOT_A_MEMBER, None, at(2)), sender_remembers_cluster=True), 1.0)
-    _, twin, prober, state_file, vote = mine.problems(replace(ME, votes=False)).split("; ")
+    _, twin, prober, state_file, vote = str(mine.problems(replace(ME, votes=False))).split("; ")
     assert "give each an `advertise` address" in twin
     assert prober.startswith(f"{at(7)} probes")
     assert state_file.startswith(f"{at(2)} has a cluster in its state file")

@@ -94,8 +94,8 @@ def test_an_interruption_begins_the_period_anew_and_the_application_is_told():
     world.run(15)
     [delayed] = [change for change in changes if isinstance(change, RejoinDelayed)]
     assert (delayed.evictions, delayed.remaining) == (3, pytest.approx(22, abs=1))
-    assert "3 times" in delayed.reason
-    assert re.search("another 1[78] s", process(world).node.join_problem)
+    assert "3 times" in str(delayed.reason)
+    assert re.search("another 1[78] s", str(process(world).node.join_problem))
     world.isolate(BAD)
     world.run(5)
     world.heal()
@@ -196,7 +196,7 @@ def test_a_member_stays_out_while_it_cannot_reach_its_observers():
     world.black_hole(BAD, ["m3:7400", "m4:7400", "m5:7400"])
     world.update("m1:7400", metadata={"a": "newer view"})
     world.run(60)
-    assert "3 times" in process(world).node.join_problem
+    assert "3 times" in str(process(world).node.join_problem)
     assert process(world).node.stats["probations_restarted"] == 1
 
 
@@ -225,7 +225,7 @@ def lose_many(world):
 
 
 def read_failure(world):
-    return next((one.reason for _, one in process(world).events if isinstance(one, JoinFailed)), None)
+    return next((str(one.reason) for _, one in process(world).events if isinstance(one, JoinFailed)), None)
 
 
 @pytest.mark.parametrize(("fault", "seconds"), [(isolate, 20), (isolate, 123), (mute, 47)])
@@ -276,10 +276,12 @@ def test_the_reason_names_the_present_obstacle_first():
     world.isolate(BAD)
     for seconds in (6, 30):
         world.run(seconds)
-        assert re.match("none of these addresses answers: m.*; it was ev", process(world).node.join_problem)
+        assert re.match(
+            "none of these addresses answers: m.*; it was ev", str(process(world).node.join_problem)
+        )
     world.heal()
     world.run(20)
-    assert process(world).node.join_problem.startswith("it was evicted 3 times")
+    assert str(process(world).node.join_problem).startswith("it was evicted 3 times")
 
 
 # -- the promise of the manual

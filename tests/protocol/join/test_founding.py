@@ -48,9 +48,9 @@ def test_a_stand_in_needs_the_proof_of_an_end():
 def test_news_of_a_cluster_is_the_only_reason_until_it_expires():
     me = create({0: SILENT, 1: None, 2: SILENT})
     me.contacts.record_live_cluster(HERE, 0.0)
-    assert (me.decide(0.0), me.explain(0.0)) == (Rule.HEARD, "")
+    assert (me.decide(0.0), me.explain(0.0)) == (Rule.HEARD, None)
     assert me.decide(me.contacts.cluster_until) is Rule.VOTE
-    assert "too few answer" in me.explain(me.contacts.cluster_until)
+    assert "too few answer" in me.explain(me.contacts.cluster_until).text
 
 
 @pytest.mark.parametrize(("rest", "rule"), [(CLOSED, Rule.ELECT), (SILENT, Rule.VOTE)])
@@ -62,14 +62,14 @@ def test_half_of_the_seeds_elect_the_lowest_if_the_rest_refuse(rest, rule):
 
 @pytest.mark.parametrize("answer", [SILENT, CLOSED])
 def test_an_election_is_advised_only_where_it_would_succeed(answer):
-    advice = create({0: OUTSIDE, 2: answer}, expected=1).explain(0.0)
+    advice = str(create({0: OUTSIDE, 2: answer}, expected=1).explain(0.0))
     assert ("bootstrap_expect=2" in advice) is (answer is CLOSED)
 
 
 def test_no_seed_is_blamed_without_a_cause():
-    assert create({0: Answer.MEMBER, 1: None}).explain(0.0) == ""
-    assert create({1: None, 2: SILENT}, expected=1).explain(0.0) == ""
-    assert create({1: None}).explain(0.0).startswith("2 processes must elect")
+    assert create({0: Answer.MEMBER, 1: None}).explain(0.0) is None
+    assert create({1: None, 2: SILENT}, expected=1).explain(0.0) is None
+    assert create({1: None}).explain(0.0).text.startswith("2 processes must elect")
 
 
 def asking(number):
@@ -110,9 +110,9 @@ def test_a_process_that_cannot_found_gives_up_among_foreign_seeds():
     attempt.wake(0.0)
     assert not answers.rule_out_members, "the earlier answer is outdated"
     reply = JoinReply(at(1), JoinStatus.INCOMPATIBLE, None, 0, attempt=1, cluster_name="other")
-    assert "'other'" in attempt.foreign(reply, 0.0).reason
+    assert "'other'" in attempt.foreign(reply, 0.0).reason.text
     assert answers.get(at(1)) is Answer.FOREIGN
 
 
 def test_the_advised_majority_includes_a_process_that_omits_itself():
-    assert "bootstrap_expect=3 " in create(dict.fromkeys((0, 2, 3), OUTSIDE), expected=1).explain(0.0)
+    assert "bootstrap_expect=3 " in create(dict.fromkeys((0, 2, 3), OUTSIDE), expected=1).explain(0.0).text

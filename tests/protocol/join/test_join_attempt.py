@@ -125,7 +125,7 @@ def refusal(settings: Settings, *, protocol: int = PROTOCOL_VERSION, **options: 
 
 
 def reason(events: list[Event]) -> str:
-    return next(event.reason for event in events if isinstance(event, JoinFailed))
+    return next(str(event.reason) for event in events if isinstance(event, JoinFailed))
 
 
 def test_a_join_fails_only_when_every_seed_rejects_it() -> None:
@@ -448,4 +448,4 @@ def test_a_worker_does_not_count_itself_in_the_majority_that_it_advises(seeds: i
     for seed in map(at, range(1, seeds + 1)):
         worker.seeds[seed] = saying(JoinStatus.NOT_A_MEMBER, seed)
     worker.run(10.0)
-    assert worker.joining.founding.explain(worker.now).partition(" (a majority")[0].endswith(advice)
+    assert worker.joining.founding.explain(worker.now).text.partition(" (a majority")[0].endswith(advice)

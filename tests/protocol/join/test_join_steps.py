@@ -22,7 +22,7 @@ from rapid.protocol.messages import (
     Restarted,
 )
 from rapid.protocol.outputs import Notify, Rejected, Send
-from rapid.protocol.reasons import Cause
+from rapid.protocol.reasons import Cause, Reason
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
 from tests.protocol.process import LAN
@@ -77,10 +77,10 @@ def test_the_last_seed_of_a_round_has_the_whole_time_to_answer() -> None:
     joiner = Joiner(2, 3)
     now, to, request = joiner.next_request()
     assert (now, to, request.attempt, request.sender_is_candidate) == (1.25 * WAIT, at(3), 2, False)
-    assert joiner.attempt.reason == f"seed {at(2)} does not answer"
+    assert str(joiner.attempt.reason) == f"seed {at(2)} does not answer"
     joiner.hears(2, OUTSIDE, 1, now)
     assert joiner.attempt.due == now + WAIT
-    assert joiner.attempt.reason == f"seed {at(2)} is not in a cluster yet"
+    assert str(joiner.attempt.reason) == f"seed {at(2)} is not in a cluster yet"
 
 
 def test_a_reply_that_nobody_asked_for_is_rejected() -> None:
@@ -105,7 +105,7 @@ def test_the_observers_of_an_earlier_process_are_told_of_the_restart() -> None:
     assert joiner.sent()[0] == (at(30), Restarted(at(1), joiner.context.node_id))
     assert joiner.attempt.expects(at(30))
     assert joiner.attempt.due == WAIT
-    assert f"an earlier process at {at(1)} is still a member" in joiner.attempt.reason
+    assert f"an earlier process at {at(1)} is still a member" in str(joiner.attempt.reason)
 
 
 def test_a_missing_snapshot_is_requested_once_and_then_the_observers_have_their_time() -> None:
@@ -187,13 +187,13 @@ def test_a_new_member_of_the_expected_cluster_that_probes_is_asked_at_once(
     joiner = Joiner(2, cluster_id=HERE)
     joiner.attempt.on_probed(at(sender), cluster_id, size, 0.5)
     assert (joiner.attempt.due == 0.5) is asks
-    assert joiner.attempt.reason == "no seed answered"
+    assert str(joiner.attempt.reason) == "no seed answered"
 
 
 def test_a_seed_that_was_down_is_asked_again_as_soon_as_it_asks() -> None:
     joiner = Joiner(2, 3, 4)
     joiner.attempt.unreachable(first := joiner.asked_first[0], 0.1, refused=True)
-    assert joiner.attempt.reason == f"seed {first} cannot be reached"
+    assert str(joiner.attempt.reason) == f"seed {first} cannot be reached"
     assert Cause.SEED_ABSENT in joiner.attempt.reason.causes
     joiner.next_request()
     joiner.is_asked(first.port - at(0).port, 0.2)
@@ -203,7 +203,7 @@ def test_a_seed_that_was_down_is_asked_again_as_soon_as_it_asks() -> None:
 def test_a_seed_of_an_outdated_release_counts_as_a_refusal() -> None:
     reply = JoinReply(at(2), SAFE, HERE, 7, (at(20),), node_id=NodeId.draw(Random(0), level=8), attempt=1)
     outcome = Joiner(2).attempt.on_replied(reply, 0.1)
-    assert outcome == GaveUp(f"{at(2)} refused: {explain_outdated(Member(at(2), reply.node_id))}")
+    assert outcome == GaveUp(Reason(f"{at(2)} refused: {explain_outdated(Member(at(2), reply.node_id))}"))
 
 
 @pytest.mark.parametrize(("sender", "version", "is_lifted"), [(2, 1, True), (3, 1, False), (2, 7, False)])

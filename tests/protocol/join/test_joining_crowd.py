@@ -41,7 +41,7 @@ def follower(**options):
 def test_it_stays_with_a_seed_that_is_joining_for_longer_in_a_larger_crowd():
     joiner = follower()
     waits_at(joiner, 0.1)
-    assert joiner.attempt.reason == f"seed {at(2)} is not in a cluster yet"
+    assert str(joiner.attempt.reason) == f"seed {at(2)} is not in a cluster yet"
     assert joiner.next_request()[:2] == (0.1 + 2 * WAIT, at(2))
 
 

@@ -185,7 +185,7 @@ def test_an_evicted_process_keeps_reporting_that_it_waits_and_why() -> None:
         for when, event in delays(life):
             assert event.rejoining
             assert event.waited == pytest.approx(when - out)
-            assert "not in a cluster yet" in event.reason or "answer" in event.reason
+            assert "not in a cluster yet" in str(event.reason) or "answer" in str(event.reason)
         assert life.live
 
 
@@ -194,7 +194,7 @@ def test_an_evicted_process_reports_that_its_links_are_bad() -> None:
     world.link(ANY, BAD, Link(loss=0.8))
     until_it_is_out(world)
     world.run(60.0)
-    [reason, *_] = [event.reason for _, event in delays(world.processes_of(BAD)[0])]
+    [reason, *_] = [str(event.reason) for _, event in delays(world.processes_of(BAD)[0])]
     assert "too few" in reason
 
 
@@ -216,7 +216,7 @@ def test_an_evicted_process_ends_after_its_rejoin_timeout() -> None:
         when, event = life.events[-1]
         assert event is life.ended_by
         assert when - evictions(life)[0] == pytest.approx(45.0)
-        assert event.reason.startswith("no cluster has admitted this process again within 45 s: ")
+        assert str(event.reason).startswith("no cluster has admitted this process again within 45 s: ")
         assert not life.live
         assert life.node.deadline() is None
 
@@ -405,8 +405,8 @@ def test_an_evicted_process_whose_cluster_no_longer_exists_ends_with_the_reason(
     world.heal()
     world.expect_agreement(60.0)
     assert isinstance(life.ended_by, JoinFailed)
-    assert f"its cluster is {old.cluster_id}, this cluster's is " in life.ended_by.reason
-    assert told[-1] == RejoinFailed(life.ended_by.reason)
+    assert f"its cluster is {old.cluster_id}, this cluster's is " in str(life.ended_by.reason)
+    assert told[-1] == RejoinFailed(str(life.ended_by.reason))
 
 
 # -- when it is fit

@@ -17,6 +17,7 @@ from rapid.protocol.join.rejoin_check import (
 )
 from rapid.protocol.messages import Probe
 from rapid.protocol.outputs import Discover, Send
+from rapid.protocol.reasons import Reason
 from rapid.settings import Settings
 from tests.protocol.builders import configuration, new_context
 from tests.protocol.harness import at
@@ -72,7 +73,7 @@ def test_the_check_begins_after_a_pause() -> None:
     evicted = Evicted()
     assert evicted.check.due == 10.5
     assert not evicted.check.wake(10.4)
-    assert evicted.check.reason == "its probes have not been answered yet"
+    assert str(evicted.check.reason) == "its probes have not been answered yet"
 
 
 @pytest.mark.parametrize(
@@ -116,13 +117,13 @@ def test_after_a_failure_it_waits_longer_and_looks_the_seeds_up_again() -> None:
 def test_the_reason_of_a_failure_is_put_in_words() -> None:
     evicted = Evicted()
     evicted.run({})
-    assert evicted.check.reason.startswith(f"none of these addresses answers: {at(1)}, ")
+    assert str(evicted.check.reason).startswith(f"none of these addresses answers: {at(1)}, ")
     evicted.run({at(1): 3})
-    assert f"3 of 5 probes to {at(1)} " in evicted.check.reason
+    assert f"3 of 5 probes to {at(1)} " in str(evicted.check.reason)
     nobody = Evicted(1, seeds=())
     nobody.check = RejoinCheck(nobody.context, [at(0)], 10.0, 0.5)
     nobody.run({})
-    assert nobody.check.reason == "no seed and no other member is known"
+    assert str(nobody.check.reason) == "no seed and no other member is known"
 
 
 @pytest.mark.parametrize("size", [5, 6], ids=["a free address", "a held address"])
@@ -137,8 +138,8 @@ def test_a_user_of_leases_stays_out_until_its_witness_lists_it(uses_leases, is_l
     evicted = Evicted()
     evicted.context.lease = SimpleNamespace(used=uses_leases)
     evicted.context.witness = SimpleNamespace(
-        is_listed=lambda now: now > 10 and is_listed, obstacle=lambda now: f"unlisted at {now:.1f}"
+        is_listed=lambda now: now > 10 and is_listed, obstacle=lambda now: Reason(f"unlisted at {now:.1f}")
     )
     stays_out = uses_leases and not is_listed
     assert evicted.run({at(1): ROUNDS}) is not stays_out
-    assert (evicted.check.reason == "unlisted at 12.3") is stays_out
+    assert (str(evicted.check.reason) == "unlisted at 12.3") is stays_out

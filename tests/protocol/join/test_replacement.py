@@ -222,10 +222,10 @@ def test_any_other_first_seed_asks_before_it_founds():
 
 
 def test_a_wait_for_seeds_names_their_number_and_the_missing_ones():
-    assert "3 of its seeds" in explain_gathering(3, [at(1)])
-    assert f"reconnect {at(1)}, or" in explain_gathering(3, [at(1)])
-    assert "2 of its seeds" in explain_gathering(1, []), "the founder alone is not enough"
-    assert "reconnect them, or" in explain_gathering(1, [])
+    assert "3 of its seeds" in explain_gathering(3, [at(1)]).text
+    assert f"reconnect {at(1)}, or" in explain_gathering(3, [at(1)]).text
+    assert "2 of its seeds" in explain_gathering(1, []).text, "the founder alone is not enough"
+    assert "reconnect them, or" in explain_gathering(1, []).text
 
 
 @pytest.mark.parametrize("expected", [2, 3])

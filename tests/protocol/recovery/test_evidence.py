@@ -35,8 +35,8 @@ def test_a_node_without_a_witness_takes_no_list():
 def test_a_list_counts_from_the_beginning_of_its_look_up_in_each_state(create):
     node = create(witness_wait=WAIT).node
     node.on_listed([at(0)], 1.0, 2.0)
-    assert "has not listed" not in node.witness_obstacle(4.5)
-    assert "has not listed" in node.witness_obstacle(4.7)
+    assert "has not listed" not in str(node.witness_obstacle(4.5))
+    assert "has not listed" in str(node.witness_obstacle(4.7))
 
 
 @pytest.mark.parametrize("reply", [None, "refuses", "answers", "times out"])

@@ -69,13 +69,13 @@ def test_a_stay_lasts_until_the_last_answer_of_a_member_with_a_quorum(quorum_los
     node_id = view(process.node).member(at(1)).node_id
     process.hears(ProbeAck(at(1), node_id, 0, HERE, 7, 0, 5, quorum_lost=quorum_lost), 60.0)
     decide(process, removal(view(process.node), 0), 60.0)
-    assert f"another {period} s" in process.node.join_problem
+    assert f"another {period} s" in str(process.node.join_problem)
 
 
 def test_an_interruption_is_explained_and_followed_by_ten_quiet_intervals():
     process = on_probation()
     run(process, 9.0)
-    assert process.node.join_problem.startswith("none of these addresses answers")
+    assert str(process.node.join_problem).startswith("none of these addresses answers")
     process.outputs.clear()
     run(process, 28.0)
     assert not process.sent(Probe)

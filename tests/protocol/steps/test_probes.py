@@ -138,7 +138,7 @@ def test_a_joiner_names_the_missing_seeds_until_a_member_has_stopped_waiting():
     process.node.on_discovered([at(1), at(8), at(9)], 0.0)
     admit(process, 0.0)
     process.hears(Probe(at(7), ANY_NODE, 1, HERE, 7, 0, 3))
-    assert f"{at(8)}, {at(9)}" in process.node.work_obstacle(20.0)
+    assert f"{at(8)}, {at(9)}" in str(process.node.work_obstacle(20.0))
     process.hears(Probe(at(1), ANY_NODE, 1, HERE, 7, 0, 3))
     assert process.node.work_obstacle(20.0) is None
 

@@ -21,6 +21,7 @@ from rapid.protocol.outputs import (
     MergeFailed,
     OtherClusterFound,
 )
+from rapid.protocol.reasons import Cause, Reason
 from rapid.settings import Settings
 from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, founder, member_of, state_of
@@ -41,7 +42,7 @@ def test_a_joiner_warns_less_and_less_often() -> None:
     process = joining(settings=Settings.lan(join_warning=0.25))
     run(process, 0.75)
     assert process.events(JoinDelayed) == [
-        JoinDelayed(waited, "no seed answered", False) for waited in (0.25, 0.75)
+        JoinDelayed(waited, Reason("no seed answered", Cause.SEED_ABSENT), False) for waited in (0.25, 0.75)
     ]
 
 
@@ -49,7 +50,7 @@ def test_a_joiner_warns_less_and_less_often() -> None:
 def test_a_member_warns_while_expected_processes_are_missing(size: int) -> None:
     process = member(size=size, expected=8, settings=Settings.lan(join_warning=0.25))
     run(process, 0.25)
-    warning = JoinDelayed(0.25, "the view holds 7 of the 8 processes expected", False)
+    warning = JoinDelayed(0.25, Reason("the view holds 7 of the 8 processes expected"), False)
     assert process.events(JoinDelayed) == ([warning] if size == 7 else []), "at version 7, six have been more"
 
 
@@ -57,14 +58,14 @@ def test_an_evicted_process_gives_up_after_its_timeout() -> None:
     process = evicted(settings=Settings.lan(rejoin_timeout=1.0))
     run(process, 1.0)
     reason = "no cluster has admitted this process again within 1 s: its probes have not been answered yet"
-    assert process.events(JoinFailed) == [JoinFailed(reason)]
+    assert process.events(JoinFailed) == [JoinFailed(Reason(reason))]
 
 
 def test_a_joiner_that_gives_up_waits_while_it_may_be_admitted() -> None:
     process = observed(settings=Settings.lan(join_timeout=2.0))
     run(process, 4.9)
     assert process.events(JoinFailed) == [
-        JoinFailed(f"cluster {HERE} has not admitted this process yet", leaving=True)
+        JoinFailed(Reason(f"cluster {HERE} has not admitted this process yet", Cause.ADMISSION), leaving=True)
     ]
     assert not process.events(Left)
     run(process, 5.0)

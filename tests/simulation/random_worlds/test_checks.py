@@ -9,6 +9,7 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol import transitions
 from rapid.protocol.messages import GossipBatch
 from rapid.protocol.outputs import Event, Evicted, JoinFailed
+from rapid.protocol.reasons import Reason
 from rapid.protocol.states import New
 from rapid.simulation import InvariantViolation, World
 from rapid.simulation.random_worlds.checks import EndNotifications, Stability, unsettled
@@ -90,7 +91,7 @@ def test_a_member_that_ends_without_a_word_to_its_application_is_found(
     world = cluster()
     EndNotifications(world)
     process = world.processes_of(M4)[-1]
-    transitions.close(process.node._parts, JoinFailed("nobody wants it"), process.clock(world.now))
+    transitions.close(process.node._parts, JoinFailed(Reason("nobody wants it")), process.clock(world.now))
     with pytest.raises(InvariantViolation, match=r"end: m4:7400#1 .*\(nobody wants it\)"):
         world.run(2.0)
 

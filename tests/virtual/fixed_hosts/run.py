@@ -65,7 +65,7 @@ class Run:
 
     def read_messages(self):
         nodes = (self.world.processes_of(host)[-1].node for host in self._running)
-        found = [node.founding_problem or node.join_problem or "" for node in nodes]
+        found = [str(node.founding_problem or node.join_problem or "") for node in nodes]
         return found + [LEFT_BEHIND_REMEDY] * bool(self._find_stranded())
 
     def _find_stranded(self):

@@ -148,7 +148,7 @@ class Telling:
             return WORKS
         for process in self.world.live:
             if process.membership is not None and self.world.has_quorum(process.membership):
-                if "force_new_cluster()" not in (
+                if "force_new_cluster()" not in str(
                     process.node.work_obstacle(process.clock(self.world.now)) or ""
                 ):
                     return MUTE

@@ -18,6 +18,7 @@ from rapid._base.listing import list_some
 from rapid._member.runtime.clients import SILENCE
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
+from rapid.protocol.reasons import Reason
 from rapid.settings import Settings
 
 STAGGER = 1.0
@@ -57,7 +58,7 @@ class Search:
         self._dials = Counter[Endpoint]()
         self._first_address = random.getrandbits(16)
         self._open: list[tuple[Endpoint, float]] = []
-        self._errors = BoundedDict[Endpoint, str](ERRORS_KEPT)
+        self._errors = BoundedDict[Endpoint, Reason](ERRORS_KEPT)
         self._no_quorum_since = inf
         self.has_lost_quorum = False
         """Whether the servers that answer have lost their quorum."""
@@ -116,7 +117,7 @@ class Search:
         self._diagnosed_at[address] = now
         return True
 
-    def fail(self, address: Endpoint, error: str, now: float, *, is_vague: bool = False) -> None:
+    def fail(self, address: Endpoint, error: Reason, now: float, *, is_vague: bool = False) -> None:
         """Record a failed attempt, or the end of the last server. A vague error replaces no other."""
         if attempt := next((attempt for attempt in self._open if attempt[0] == address), None):
             self._open.remove(attempt)
@@ -130,10 +131,10 @@ class Search:
         self._no_quorum_since = min(self._no_quorum_since, now)
         self.has_lost_quorum = now >= self._no_quorum_since + NO_QUORUM_FOR
 
-    def list_errors(self, now: float) -> dict[str, str]:
+    def list_errors(self, now: float) -> dict[str, Reason]:
         """Return each distinct error, by the addresses that have it."""
-        silent = {address: "timed out" for address, since in self._open if now >= since + STAGGER}
-        addresses = defaultdict[str, list[Endpoint]](list)
+        silent = {address: Reason("timed out") for address, since in self._open if now >= since + STAGGER}
+        addresses = defaultdict[Reason, list[Endpoint]](list)
         for address, error in (silent | self._errors).items():
             addresses[error].append(address)
         return {list_some(sorted(found)): error for error, found in addresses.items()}

@@ -9,20 +9,25 @@ from typing import NoReturn
 from rapid._base.grpc_import import grpc
 from rapid._member.runtime.clients import LONGEST_POLL, NO_QUORUM, POLL_AFTER, SILENCE
 from rapid._member.runtime.clients.search import Search
+from rapid._member.transport.failures import read_connection_failure, read_details
 from rapid._member.transport.grpc_options import channel_options
 from rapid._member.transport.handshake import CLOSED_UNEXPLAINED, is_closure
-from rapid._member.transport.outbound_stream import await_greeting, explain, has_connected, resolve
-from rapid._member.transport.reachability import simplify
+from rapid._member.transport.outbound_stream import await_greeting, has_connected, resolve
 from rapid._member.transport.streams import ENDED, FOLLOW_METHOD
 from rapid._member.transport.transport import Transport
 from rapid.errors import WireError
 from rapid.overlay.member import Endpoint
 from rapid.proto.frames import FrameReader
 from rapid.protocol.messages import Message
+from rapid.protocol.reasons import Reason
 
 
 class Unusable(Exception):
-    """A server gives this client no current view. The message says why."""
+    """A server gives this client no current view."""
+
+    def __init__(self, reason: Reason) -> None:
+        super().__init__(str(reason))
+        self.reason = reason
 
 
 class NoQuorum(Unusable):
@@ -84,11 +89,11 @@ class ServerStream:
             transport.spawn(channel.close())
         transport.resolver.forget(server.host)
         if code.name == NO_QUORUM:
-            raise NoQuorum(details)
+            raise NoQuorum(Reason(details))
         if code is grpc.StatusCode.UNIMPLEMENTED:
-            raise Unusable("it is starting, or its release serves no clients")
+            raise Unusable(Reason("it is starting, or its release serves no clients"))
         if code is not grpc.StatusCode.UNAVAILABLE:
-            raise Unusable(explain(details))
+            raise Unusable(read_details(details))
         if (
             not greeting
             and is_closure(details)
@@ -96,7 +101,7 @@ class ServerStream:
         ):
             raise Unexplained(CLOSED_UNEXPLAINED)
         problem = None if greeting else await transport.explain_handshake(details, addresses, server.port)
-        raise Unusable(problem or simplify(explain(details)))
+        raise Unusable(problem or read_connection_failure(details))
 
 
 def _read_pause(milliseconds: str) -> float:

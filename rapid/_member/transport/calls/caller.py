@@ -26,13 +26,14 @@ from rapid._member.transport.calls.frames import (
 )
 from rapid._member.transport.calls.service import Budget, Service
 from rapid._member.transport.calls.turns import Turns
+from rapid._member.transport.failures import TIMED_OUT, read_connection_failure, read_details
 from rapid._member.transport.grpc_options import call_channel_options
 from rapid._member.transport.outbound_stream import (
     CONNECT_TIMEOUT,
     CONNECT_TIMEOUT_BUSY,
     await_greeting,
-    explain,
     has_connected,
+    read_error,
     resolve,
 )
 from rapid._member.transport.resolver import LOOKUP_TIMEOUTS
@@ -260,10 +261,10 @@ class RemoteLink(Link):
                 self._tasks.append(self.transport.spawn(self._write(stream)))
                 await self._read(stream)
         except TimeoutError:
-            self.transport.outages.failed(self._peer, "timed out")
+            self.transport.outages.failed(self._peer, TIMED_OUT)
             self.end(_TIMED_OUT)
         except OSError as error:
-            self.transport.outages.failed(self._peer, str(error))
+            self.transport.outages.failed(self._peer, read_error(error))
             self.end(str(error))
         except WireError:
             self.transport.stats["malformed:call"] += 1
@@ -297,12 +298,12 @@ class RemoteLink(Link):
         transport.resolver.forget(self._peer.host)
         code, details = await stream.code(), str(await stream.details() or "")
         if code is grpc.StatusCode.UNAVAILABLE:
-            transport.outages.failed(self._peer, explain(details))
+            transport.outages.failed(self._peer, read_connection_failure(details))
         if code is grpc.StatusCode.UNIMPLEMENTED:
             self.end("it serves no calls: it has not entered a context that takes them", unsent=ServiceAbsent)
         else:
             self.end(
-                explain(details),
+                str(read_details(details)),
                 unsent=Overloaded if code is grpc.StatusCode.RESOURCE_EXHAUSTED else NotExecuted,
             )
         return None
@@ -314,7 +315,7 @@ class RemoteLink(Link):
         """
         while not self.ended:
             await asyncio.sleep(seconds)
-            self.transport.outages.failed(self._peer, "timed out")
+            self.transport.outages.failed(self._peer, TIMED_OUT)
             for call in list(self.pending.values()):
                 call.take()
                 self._complete(call.id, REFUSED, _TIMED_OUT.encode())

@@ -167,8 +167,8 @@ def test_a_copy_that_expires_while_the_member_runs_is_dropped_without_a_warning(
 def test_a_failed_handshake_does_not_blame_the_peers_certificate_alone(why):
     reason = handshake_problem(f"CERTIFICATE_VERIFY_FAILED{why and f': {why}: OK'}", secure=True)
     assert is_tls_mismatch(reason)
-    assert "authorit" in reason
-    assert why in reason
+    assert "authorit" in reason.text
+    assert why in reason.text
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,7 @@ async def test_a_proxy_without_a_process(authority, is_secure, reads):
 
     proxy = await asyncio.start_server(close, "127.0.0.1", 0)
     async with proxy, peer(tls=authority.tls() if is_secure else None) as a:
-        assert (await reason_for(a, Endpoint(*proxy.sockets[0].getsockname()))).startswith(CLOSED)
+        assert (await reason_for(a, Endpoint(*proxy.sockets[0].getsockname()))).text.startswith(CLOSED.text)
         assert not a.stats["handshakes_failed"]
 
 
@@ -43,7 +43,7 @@ async def test_a_seed_at_its_limit_of_connections(authority, monkeypatch, is_sec
         with ExitStack() as stack:
             for _ in range(4):
                 stack.enter_context(socket.create_connection((seed.me.host, seed.me.port)))
-            assert (await reason_for(joiner, seed.me)).startswith(CLOSED)
+            assert (await reason_for(joiner, seed.me)).text.startswith(CLOSED.text)
 
 
 @on_library_loop

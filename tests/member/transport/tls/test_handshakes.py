@@ -138,7 +138,7 @@ async def test_a_port_that_nobody_listens_on_is_refused_as_ever(authority: Certi
         a.say(nobody)
         await until(lambda: a.failures)
         assert a.failures == [(nobody, True)]
-        assert a.transport.last_error(nobody) == "connection refused"
+        assert str(a.transport.last_error(nobody)) == "connection refused"
         assert not a.stats["handshakes_failed"]
 
 
