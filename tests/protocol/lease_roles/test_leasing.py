@@ -118,10 +118,10 @@ def test_a_version_is_settled_when_all_members_have_released_it() -> None:
     use(net, joiner)
     release(net, *nodes[1:])
     net.run(1.0)
-    assert not any(lease.version_is_settled for lease in leases(net, joiner))
+    assert not any(lease.settled for lease in leases(net, joiner))
     release(net, nodes[0])
     net.run(0.01)
-    assert [lease.version for lease in leases(net, joiner) if lease.version_is_settled] == [version]
+    assert [lease.version for lease in leases(net, joiner) if lease.settled] == [version]
 
 
 def test_former_owners_learn_when_all_members_have_installed_a_version() -> None:
@@ -138,12 +138,12 @@ def test_former_owners_learn_when_all_members_have_installed_a_version() -> None
     use(net, joiner)
     net.run(0.05 * T)
     assert view(late).version < version
-    assert not any(lease.version_is_installed for lease in leases(net, nodes[0]) if lease.version == version)
+    assert not any(lease.installed for lease in leases(net, nodes[0]) if lease.version == version)
     net.keep = lambda *_: True
     assert net.until(lambda: view(late).version == version)
     net.run(0.1 * T)
-    assert leases(net, nodes[0])[-1].version_is_installed
-    assert not leases(net, nodes[0])[-1].version_is_settled, "nobody has released it"
+    assert leases(net, nodes[0])[-1].installed
+    assert not leases(net, nodes[0])[-1].settled, "nobody has released it"
 
 
 def test_a_version_is_settled_soon_although_a_joiner_has_learned_of_it_after_the_keeper() -> None:
@@ -160,7 +160,7 @@ def test_a_version_is_settled_soon_although_a_joiner_has_learned_of_it_after_the
     net.keep = lambda *_: True
     use(net, joiner)
     net.run(0.05 * T)
-    assert leases(net, joiner)[-1].version_is_settled
+    assert leases(net, joiner)[-1].settled
 
 
 def test_a_version_is_not_settled_while_a_member_that_failed_may_have_a_lease() -> None:
@@ -174,7 +174,7 @@ def test_a_version_is_not_settled_while_a_member_that_failed_may_have_a_lease() 
     installed, version = net.now, view(nodes[0]).version
     release(net, *nodes)
     assert net.until(
-        lambda: any(lease.version_is_settled and lease.version == version for lease in leases(net, nodes[0]))
+        lambda: any(lease.settled and lease.version == version for lease in leases(net, nodes[0]))
     )
     assert installed + T < net.now < installed + T * (1 + 3 * DRIFT) + 0.1
 
@@ -191,7 +191,7 @@ def test_a_version_is_settled_at_once_after_a_departure() -> None:
     assert net.until(lambda: all(view(node).size == 4 for node in nodes))
     release(net, *nodes)
     net.run(0.02)
-    assert leases(net, nodes[0])[-1].version_is_settled
+    assert leases(net, nodes[0])[-1].settled
 
 
 def test_a_member_leaves_when_its_lease_has_ended_unless_it_has_released() -> None:
