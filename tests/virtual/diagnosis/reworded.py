@@ -12,7 +12,7 @@ from importlib.machinery import SourceFileLoader
 
 REWORDED = re.compile(
     r"rapid\.(protocol\.(?!frozen_texts)|_tools\.agent\.(diagnosis|inquiry)|_member\.runtime\.(?!state_file)"
-    r"|_member\.transport\.(resolver|status_request))"
+    r"|_member\.transport\.(reachability|resolver|status_request))"
 )
 """The other modules of the transport quote gRPC, and the state file has SQL."""
 FIRST, ALPHABETS = 0x4E00, 800
