@@ -185,7 +185,7 @@ def _run_batches(batches: Sequence[Batch], setup: Setup, here: Origin, minutes: 
     with Progress(len(batches)) as progress:
         for batch in batches:
             title = f"{batch.part}, {batch.steps[0].name}"
-            title += f" and {len(batch.steps) - 1} more" * (len(batch.steps) > 1)
+            title += f" and {len(batch.steps) - 1} more" if len(batch.steps) > 1 else ""
             progress.begin(title)
             began = time.monotonic()
             if began + batch.seconds > deadline:

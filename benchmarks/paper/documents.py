@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.paper import comparison, page
-from benchmarks.paper.layouts import plot_layouts
+from benchmarks.paper.plan import RECOMMENDED
 from benchmarks.paper.results import STEP, Results, label, read_runs
 from benchmarks.paper.tables import MixedOrigins, Table
 from rapid._tools.bench import report
-from rapid._tools.bench.answer_plots import plot_removal
+from rapid._tools.bench.answer_plots import plot_removal, plot_times
 from rapid._tools.bench.sections import sections
 from rapid._tools.bench.store import OK
 from rapid._tools.bench.tables import format_markdown
@@ -67,7 +67,7 @@ def list_problems(results: Results) -> Iterator[str]:
         if run.outcome != OK:
             reason, case = " ".join((run.problem or "").split()), run.variant or run.experiment
             is_run = run.counts and run.experiment != STEP
-            yield f"{part}, {run.system}: {run.outcome}: {reason}" + f" ({case})" * is_run
+            yield f"{part}, {run.system}: {run.outcome}: {reason}" + (f" ({case})" if is_run else "")
 
 
 def copy_plots(out: Path, figures: Path) -> None:
@@ -78,9 +78,10 @@ def copy_plots(out: Path, figures: Path) -> None:
     ):
         if (out / drawn).exists():
             shutil.copy(out / drawn, figures / name)
-    bootstraps = [*read_runs(out / "separate"), *read_runs(out / "sizes")]
-    if svg := plot_layouts(sections(bootstraps, compare_commits=False), label):
-        (figures / "bootstrap.svg").write_text(svg, encoding="utf-8")
+    bootstraps = [run for run in read_runs(out / "setups") if run.joining == RECOMMENDED]
+    for section in sections(bootstraps, compare_commits=False):
+        if plot := plot_times(section, lambda cell: label(cell.runs[0].system)):
+            (figures / "bootstrap.svg").write_text(plot.svg, encoding="utf-8")
     found = sections([*read_runs(out / "plain"), *read_runs(out / "peers")], compare_commits=False)
     crashes = [cell for each in found if each.conditions.experiment == "crash" for cell in each.cells]
     cells = [cell for system in page.HEADLINE_SYSTEMS for cell in crashes if cell.runs[0].system == system]
@@ -98,7 +99,7 @@ def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
     if not results.of("plain").entries:  # the headline would lose most of its rows
         tables.pop("headline", None)
     contents = {
-        name: table.format() + f"\n\n{table.caption()}" * (name != "headline")
+        name: table.format() if name == "headline" else f"{table.format()}\n\n{table.caption()}"
         for name, table in tables.items()
     }
     kept: list[str] = []

@@ -31,8 +31,6 @@ _WITH_PEERS = {
     "larger",
     "slowed",
     "faults",
-    "separate",
-    "sizes",
     "setups",
     "stability",
     "noise",

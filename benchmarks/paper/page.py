@@ -5,7 +5,8 @@ from dataclasses import replace
 from statistics import median
 
 from benchmarks.exclusive.figures import NAMES
-from benchmarks.paper.plan import IN_TURN, OURS, RECOMMENDED, VOTERS, WORKLOADS
+from benchmarks.floor import SYSTEM as FLOOR
+from benchmarks.paper.plan import IN_TURN, OURS, RECOMMENDED, USUAL_SIZE, VOTERS, WORKLOADS
 from benchmarks.paper.results import STEP, Results, label
 from benchmarks.paper.tables import Entry, Figure, Table
 from benchmarks.torchrun.scenarios import SCENARIOS
@@ -27,8 +28,8 @@ _COMPARED = (
     ("removing a killed tenth of {}, s", "crash", "crash_seconds", 1.0),
     ("view changes for that removal", "crash", "crash_views", 1.0),
     ("removing a frozen tenth of {}, s", "freeze", "crash_seconds", 1.0),
-    ("one restart among {}, s", _SMALL_CHURN, "restart_seconds", 1.0),
-    ("one restart among {}, s", "churn", "restart_seconds", 1.0),
+    ("each member in a rolling restart of {}, s", _SMALL_CHURN, "restart_seconds", 1.0),
+    ("each member in a rolling restart of {}, s", "churn", "restart_seconds", 1.0),
     ("idle member: % of a core", "idle", "idle_cpu", 1.0),
     ("idle member: kB/s", "idle", "idle_bytes", 0.001),
     ("idle member: PSS, MB", "idle", "pss_mb", 1.0),
@@ -36,7 +37,8 @@ _COMPARED = (
 )
 HEADLINE_SYSTEMS = {OURS[0]: "Rapid", "memberlist": "memberlist", "kinship-raised": "kinship"}
 """The systems of the README's table and picture, with their names there."""
-_CLOSEST = ("rapid", "kinship-raised")
+_CLOSEST = (OURS[0], "kinship-raised")
+_VERDICT = "lower of rapid and kinship"
 _FAULTS = {
     "loss-in": "80 % inbound loss",
     "loss-out": "80 % outbound loss",
@@ -87,24 +89,27 @@ def _plain_cells(results: Results) -> list[Figure]:
 
 def headline(results: Results) -> Table:
     """Return the README's table, which repeats some medians of Performance."""
-    own, lossy = results.of("plain", "peers"), results.of("stability").where(experiment="loss-out")
-    crashed, idle = own.where(experiment="crash"), own.where(experiment="idle")
-    nodes = next(iter(own.where(experiment="bootstrap").distinct("nodes")), None)
+    own, lossy = _select_compared(results), results.of("stability").where(experiment="loss-out")
+    crashed, idle, restarted = (own.where(experiment=name) for name in ("crash", "idle", "churn"))
     formed = results.where(experiment="bootstrap", joining=RECOMMENDED)
+    sizes = dict.fromkeys((USUAL_SIZE, max(formed.distinct("nodes"), default=0)))
     start = "seconds for {} running processes to form a cluster, with three seeds and a secret"
     rows = (
         ("seconds to remove a killed tenth of {} members", crashed, "crash_seconds"),
         ("changes of the member list for that removal", crashed, "crash_views"),
         ("healthy members removed while one of {} loses 80 % of what it sends", lossy, "healthy_removed"),
-        *((start, formed.where(nodes=size), "bootstrap_seconds") for size in dict.fromkeys((20, nodes))),
+        *((start, formed.where(nodes=size), "bootstrap_seconds") for size in sizes),
+        ("seconds for each member in a rolling restart of {}", restarted, "restart_seconds"),
         ("CPU use of an idle member, % of a core", idle, "idle_cpu"),
         ("memory of a member, MB", idle, "rss_mb"),
     )
-    table = Table("Headline figures", ["lower is better", *HEADLINE_SYSTEMS.values()], has_ranges=False)
+    header = ["lower is better", *HEADLINE_SYSTEMS.values(), label(FLOOR)]
+    table = Table("Headline figures", header, has_ranges=False)
     for name, runs, quantity in rows:
         for size in runs.distinct("nodes")[:1]:
             cells = (runs.where(system=system).figure(quantity) for system in HEADLINE_SYSTEMS)
-            table.rows.append([name.format(size), *cells])
+            floor = results.where(system=FLOOR, nodes=size).figure(quantity)
+            table.rows.append([name.format(size), *cells, floor if name == start else Figure()])
     return table
 
 
@@ -135,37 +140,22 @@ def slowed(results: Results) -> Table:
     return table
 
 
-def _compare(title: str, results: Results, systems: list[str]) -> Table:
-    table = Table(title, ["experiment", *map(label, systems)])
+def peers(results: Results) -> Table:
+    """Return all systems side by side."""
+    compared = _select_compared(results)
+    systems = compared.list_systems()
+    table = Table("A plain program and other systems", ["experiment", *map(label, systems), _VERDICT])
     for name, experiment, quantity, factor in _COMPARED:
-        runs = results.where(experiment=experiment)
+        runs = compared.where(experiment=experiment)
         # cells ignore the size, because a run that never reached this phase has the size of an earlier one
         for nodes in runs.distinct("nodes")[:1]:
             cells = (runs.where(system=system).figure(quantity, factor) for system in systems)
-            table.rows.append([name.format(nodes), *cells])
+            table.rows.append([name.format(nodes), *cells, _name_lower(runs, quantity)])
     return table
 
 
-def peers(results: Results) -> Table:
-    """Return all systems side by side."""
-    runs = Results(list(map(_mark_small_churn, results.of("plain", "peers", "cold").entries)))
-    return _share_bootstraps(
-        _compare("A plain program and other systems", runs, runs.list_systems()), results
-    )
-
-
-def _share_bootstraps(table: Table, results: Results) -> Table:
-    """Take the warm bootstrap from the table by size, so that it has one value everywhere."""
-
-    def select(runs: Results) -> list[Figure]:
-        found = split(runs, "{system}")
-        return [found.get(name, Results([])).figure("bootstrap_seconds") for name in table.header[1:]]
-
-    for nodes in results.of("plain", "peers").where(experiment="bootstrap").distinct("nodes")[:1]:
-        runs, row = results.where(experiment="bootstrap", nodes=nodes), table.rows[0]
-        pairs = zip(row[1:], select(runs.of("separate")), strict=True)
-        row[1:] = [shared if shared.entries else own for own, shared in pairs]
-    return table
+def _select_compared(results: Results) -> Results:
+    return Results(list(map(_mark_small_churn, results.of("plain", "peers", "cold").entries)))
 
 
 def _mark_small_churn(entry: Entry) -> Entry:
@@ -175,48 +165,24 @@ def _mark_small_churn(entry: Entry) -> Entry:
     return entry
 
 
-def bootstrap(results: Results) -> Table:
-    """Return the bootstrap at several sizes, for this version and kinship."""
-    return _tabulate_sizes("Warm bootstrap, s", results.of("bootstrap"))
-
-
-def separate(results: Results) -> Table:
-    """Return the bootstrap of up to 500 separate processes, for each system."""
-    return _tabulate_sizes("Warm bootstrap with one process for each member, s", results.of("separate"))
-
-
-def sizes(results: Results) -> Table:
-    """Return the bootstrap of up to 1,000 members with default timers, for each system."""
-    return _tabulate_sizes("Warm bootstrap with 50 members in each process, s", results.of("sizes"))
-
-
-def one_core(results: Results) -> Table:
-    """Return the bootstrap of separate processes on one core, for each system."""
-    return _tabulate_sizes("Warm bootstrap on one core, s", results.of("one-core"))
-
-
 def setups(results: Results) -> Table:
-    """Return the encrypted bootstrap with each kind of seeds, for each system."""
-    return _tabulate_sizes("Warm bootstrap by set-up, s", results.of("setups"))
-
-
-def _tabulate_sizes(title: str, results: Results) -> Table:
-    runs = results.where(experiment="bootstrap")
-    systems = split(runs, "{system}")
-    has_verdict = systems.keys() >= set(_CLOSEST)
-    table = Table(title, ["members", *systems, *["faster of rapid and kinship"] * has_verdict])
-    for nodes in sorted(runs.distinct("nodes")):
-        for joining in runs.where(nodes=nodes).distinct("joining"):
-            alike = {name: each.where(nodes=nodes, joining=joining) for name, each in systems.items()}
-            cells = {name: each.figure("bootstrap_seconds") for name, each in alike.items()}
-            notes = ["1 seed"] * (joining.encrypt and joining.seeds == 1) + joining.list_notes()
-            verdict = [_name_faster(*(cells[name] for name in _CLOSEST))] if has_verdict else []
-            table.rows.append([", ".join([f"{nodes:,}", *notes]), *cells.values(), *verdict])
+    """Return the encrypted bootstrap by size and kind of seeds, for each system and for bare grpcio."""
+    runs = results.of("setups").where(experiment="bootstrap")
+    systems = [system for system in runs.distinct("system") if system != FLOOR]
+    table = Table("Warm bootstrap, s", ["members", *map(label, systems), label(FLOOR), _VERDICT])
+    cases = dict.fromkeys((run.joining, run.nodes) for run in runs if run.counts and run.system != FLOOR)
+    for joining, nodes in sorted(cases, key=lambda case: (case[0] != RECOMMENDED, case[1])):
+        alike = runs.where(nodes=nodes, joining=joining)
+        columns = [*(alike.where(system=name) for name in systems), runs.where(system=FLOOR, nodes=nodes)]
+        seeds = "1 seed" if joining.seeds == 1 else joining.list_notes()[0]
+        cells = (column.figure("bootstrap_seconds") for column in columns)
+        table.rows.append([f"{nodes:,}, {seeds}", *cells, _name_lower(alike, "bootstrap_seconds")])
     return table
 
 
-def _name_faster(ours: Figure, theirs: Figure) -> str | Figure:
+def _name_lower(runs: Results, quantity: str) -> str | Figure:
     """Return the benchmark's verdict. There is none after a failed run, which the ratio would ignore."""
+    ours, theirs = (runs.where(system=system).figure(quantity) for system in _CLOSEST)
     if not all(0 < len(cell.values) == len(cell.entries) for cell in (ours, theirs)):
         return Figure()
     verdict = estimate_ratio(ours.values, theirs.values).verdict
@@ -312,7 +278,7 @@ def busy(results: Results) -> Table:
     rows = {}
     for variant, runs in split(results.of("busy").where(experiment="busy"), "{variant}").items():
         load, _, several = variant.partition(",")
-        rows[_LOADS[load] + ", in all three processes" * bool(several)] = runs
+        rows[_LOADS[load] + (", in all three processes" if several else "")] = runs
     columns = {"removals": "removals", "interruptions": "interruptions"}
     return tabulate("A busy application", "load", rows, columns)
 
@@ -409,11 +375,7 @@ def growth(results: Results) -> Table:
 TABLES: dict[str, Callable[[Results], Table]] = {
     "headline": headline,
     "peers": peers,
-    "bootstrap": bootstrap,
-    "separate": separate,
-    "sizes": sizes,
     "setups": setups,
-    "one-core": one_core,
     "larger": larger,
     "slowed": slowed,
     "faults": faults,

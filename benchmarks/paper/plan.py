@@ -19,6 +19,8 @@ OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
 ONE_SEED, RECOMMENDED = Joining(), Joining(3, encrypt=True)
+USUAL_SIZE = 20
+"""The size at which the bootstrap is measured with every kind of seeds."""
 WORKLOADS = {"views": 1.0, "shards": 0.6, "messages": 0.6}
 """What the members of a service do, and its size as a share of ``Scale.nodes``."""
 VOTERS = (0, 5)
@@ -29,9 +31,10 @@ RESULTS = "results.sqlite"
 IN_TURN = ", faults in turn"
 """Ends the stored description of a setup in which one system at a time meets a faulty link."""
 
-_SEEDS: tuple[int | str, ...] = (1, 3, ALL, WITNESS)
-_MEMBERS_PER_CORE = 50
-"""For a comparison of systems. This library alone is also measured with twice as many."""
+_SIZES = (10, USUAL_SIZE, 50, 100)
+_OTHER_SEEDS: tuple[int | str, ...] = (1, ALL, WITNESS)
+_COMPARED_PER_CORE, _MEMBERS_PER_CORE = 25, 100
+"""For a comparison of systems, whose idle members must leave room on a slow core; for this library alone."""
 _BYTES_PER_MEMBER = 60e6
 
 
@@ -43,7 +46,6 @@ class Scale:
     larger: tuple[int, ...] = (200,)
     compared_up_to: int = 100
     """The largest size at which the peers run too."""
-    bootstraps: tuple[int, ...] = (30, 100, 200)
     slowed: tuple[int, ...] = PAPER_SIZES[:1]
     """Sizes that need shared processes and slowed timers."""
     cold: int = 50
@@ -61,21 +63,19 @@ class Scale:
     @classmethod
     def fit(cls, cores: int, memory: int) -> Scale:
         """Return the scale that machines with this many cores and bytes of memory reach together."""
-        room = min(2 * _MEMBERS_PER_CORE * cores, int(memory / _BYTES_PER_MEMBER))
-        compared = min(_MEMBERS_PER_CORE * cores, room)
+        room = min(_MEMBERS_PER_CORE * cores, int(memory / _BYTES_PER_MEMBER))
+        compared = min(_COMPARED_PER_CORE * cores, room)
         nodes = max(size for size in (10, 20, 50, 100) if size <= max(10, compared))
         reached = [size for size in (50, 100, 200, 500, *PAPER_SIZES) if nodes < size <= room]
         larger = tuple(size for size in reached if size in PAPER_SIZES) or tuple(reached[-1:])
-        bootstraps = tuple(size for size in (30, 100, 200) if size <= room)
         slowed = () if PAPER_SIZES[0] in larger else PAPER_SIZES[:1]
-        return cls(nodes, larger, compared, bootstraps, slowed, cold=min(50, nodes), faulty=min(30, nodes))
+        return cls(nodes, larger, compared, slowed, cold=min(50, nodes), faulty=min(30, nodes))
 
 
 SMALL = Scale(
     nodes=7,
     larger=(10,),
     compared_up_to=7,
-    bootstraps=(4,),
     slowed=(10,),
     cold=6,
     faulty=7,
@@ -107,7 +107,7 @@ class Setup:
 
     def describe(self) -> str:
         """Return what must stay the same when a run continues, besides code and machine."""
-        return f"{self.scale} on {self.inventory or 'this machine'}" + IN_TURN * self.faults_in_turn
+        return f"{self.scale} on {self.inventory or 'this machine'}{IN_TURN if self.faults_in_turn else ''}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,46 +187,21 @@ def _peers(setup: Setup, number: int) -> Batches:
         yield [_bench(setup, "peers", ["churn"], [*OURS, *setup.peers], 5, number, 12)], 1
 
 
-def _bootstrap(setup: Setup, number: int) -> Batches:
-    peers = [OURS[0], *(peer for peer in setup.peers if peer.startswith("kinship"))]
-    for nodes in setup.scale.bootstraps:
-        yield [_bench(setup, "bootstrap", ["bootstrap"], peers, nodes, number, 2 + nodes / 7, settle=0.5)], 1
-
-
 def _list_compared(setup: Setup) -> list[str]:
     """Return this library and the gossip libraries."""
     return [OURS[0], *(peer for peer in setup.peers if peer.startswith(("memberlist", "kinship")))]
 
 
-def _separate(setup: Setup, number: int) -> Batches:
-    here, peers = replace(setup, inventory=None), _list_compared(setup)  # the machine of _sizes, for one plot
-    options = {"members-per-process": 1, "slow": 1, "settle": 0.5, "limit": 60}
-    for nodes in (3, 6) if setup.scale.is_small else (100, 250, 500):
-        yield [_bench(here, "separate", ["bootstrap"], peers, nodes, number, nodes / 6, **options)], 1
-
-
 def _setups(setup: Setup, number: int) -> Batches:
     here, options = replace(setup, inventory=None), {"settle": 0.5, "limit": 60}  # it needs one machine
-    for nodes, seeds in product((7,) if setup.scale.is_small else (10, 20, 50, 100, 250), _SEEDS):
+    usual, sizes = (7, (4, 7)) if setup.scale.is_small else (USUAL_SIZE, _SIZES)
+    for nodes, seeds in (*product([usual], _OTHER_SEEDS), *product(sizes, [RECOMMENDED.seeds])):
         joining = Joining(seeds, encrypt=True)
         peers = [peer for peer in _list_compared(setup) if named(peer).supports(joining)]
         yield [_bench(here, "setups", ["bootstrap"], peers, nodes, number, nodes / 4, joining, **options)], 1
-
-
-def _one_core(setup: Setup, number: int) -> Batches:
-    here = replace(setup, inventory=None)
-    peers = [peer for peer in _list_compared(setup) if peer != "memberlist"]  # it times out on two cores
-    options = {"members-per-process": 1, "slow": 1, "settle": 0.5, "limit": 90}
-    for nodes in (3,) if setup.scale.is_small else (100, 400):
-        step = _bench(here, "one-core", ["bootstrap"], peers, nodes, number, nodes / 2, **options)
-        yield [replace(step, command=("taskset", "-c", "0", *step.command))], 1
-
-
-def _sizes(setup: Setup, number: int) -> Batches:
-    here, peers = replace(setup, inventory=None), _list_compared(setup)  # it needs one machine
-    options = {"members-per-process": 50, "slow": 1, "settle": 0.5, "limit": 60}
-    for nodes in (6, 12) if setup.scale.is_small else (100, 250, 500, 1000):
-        yield [_bench(here, "sizes", ["bootstrap"], peers, nodes, number, nodes / 12, **options)], 1
+    for nodes in sizes:
+        command = _python("benchmarks.floor", f"--members={nodes} --runs=1")
+        yield [Step(f"floor-{nodes}-{number}", command, 2 + nodes / 30)], 1
 
 
 def _larger(setup: Setup, number: int) -> Batches:
@@ -278,7 +253,7 @@ def _faults(setup: Setup, number: int) -> Batches:
 
 
 def _stability(setup: Setup, number: int) -> Batches:
-    here, fault = replace(setup, inventory=None), setup.scale.fault if setup.scale.is_small else 600
+    here, fault = replace(setup, inventory=None), setup.scale.fault if setup.scale.is_small else 120
     # the systems share the machine, as in _faults
     steps = [
         _bench(here, "stability", [name], [peer], 10, number, fault + 20, fault=fault)
@@ -305,7 +280,7 @@ def _cold(setup: Setup, number: int) -> Batches:
 def _life(setup: Setup, number: int) -> Batches:
     others = [peer for peer in setup.peers if peer == "kinship-raised"]
     systems = " ".join(["rapid", *others][:: 1 if number % 2 else -1])
-    small = " --idle=0.5 --restarts=1" * setup.scale.is_small
+    small = " --idle=0.5 --restarts=1" if setup.scale.is_small else ""
     for workload, share in WORKLOADS.items():
         members = max(4, round(share * setup.scale.nodes))
         options = f"--runs=1 --workloads={workload} --{members=} --systems {systems}{small}"
@@ -321,14 +296,14 @@ def _calls(setup: Setup, number: int) -> Batches:
 
 
 def _publish(setup: Setup, number: int) -> Batches:
-    options = "--rounds=1" + " --listeners=2 --paced=20 --burst=100" * setup.scale.is_small
+    options = "--rounds=1 --listeners=2 --paced=20 --burst=100" if setup.scale.is_small else "--rounds=1"
     if shutil.which("redis-server") and find_spec("redis"):
         yield [Step(f"publish-{number}", _python("benchmarks.calls.publish", options), 90)], 1
 
 
 def _locks(setup: Setup, number: int) -> Batches:
     has_zookeeper = "zookeeper" in setup.peers and JAR.exists() and find_spec("kazoo")
-    options = "--systems rapid" + " zookeeper" * bool(has_zookeeper) + " --names=0"
+    options = "--names=0 --systems rapid zookeeper" if has_zookeeper else "--names=0 --systems rapid"
     options += " --seconds=0.2" if setup.scale.is_small else " --seconds=5"
     yield [Step(f"locks-{number}", _python("benchmarks.locks", options), 55)], 1
 
@@ -393,7 +368,7 @@ def _datastore(setup: Setup, number: int) -> Batches:
 
 
 def _exclusive(setup: Setup, number: int) -> Batches:
-    systems = ["exclusive", "plain", *["election"] * ("zookeeper" in setup.peers)]
+    systems = ["exclusive", "plain", *(["election"] if "zookeeper" in setup.peers else [])]
     options = "--members=3 --settle=0.3 --window=0.3 --stop=1 --cut=1" if setup.scale.is_small else ""
     options += f" --systems={','.join(systems)}"
     yield [_application(setup, "exclusive", number, "benchmarks.exclusive.faults", options, 80)], 1
@@ -442,10 +417,10 @@ def _studies(setup: Setup, number: int) -> Batches:
     for name, options, seconds in (
         ("conflicts", f"--nodes={size} --l=4 --repetitions={count} --jobs={setup.jobs}", 120),
         ("spectrum", f"--nodes={sizes} --clusters={count}", 10),
-        ("growth", f"--nodes={sizes}" * small, 120),
+        ("growth", f"--nodes={sizes}" if small else "", 120),
     ):
-        command = _python("benchmarks.paper.studies", f"{name} {options}") + (plot,) * (name == "conflicts")
-        yield [Step(name, command, seconds)], 1
+        command = _python("benchmarks.paper.studies", f"{name} {options}")
+        yield [Step(name, (*command, plot) if name == "conflicts" else command, seconds)], 1
     for seed in (1, 2, 3):  # the first two studies repeat their cases themselves
         command = _python("benchmarks.paper.studies", f"costs --nodes={sizes} --{seed=}")
         yield [Step(f"costs-{seed}", command, 20)], 1
@@ -464,16 +439,12 @@ class Part:
 PARTS = {
     "plain": Part("bootstrap, idle, crash, freeze and restarts of a plain program", _plain),
     "peers": Part("the same for the other libraries, and a restart among five for all", _peers),
-    "bootstrap": Part("bootstrap of 30, 100 and 200, beside kinship", _bootstrap),
-    "separate": Part("bootstrap of 100 to 500 separate processes, with memberlist and kinship", _separate),
-    "sizes": Part("the same for 100 to 1,000 members, with 50 in each process", _sizes),
-    "setups": Part("encrypted bootstrap of 10 to 250: one seed, three, all, and a witness", _setups),
-    "one-core": Part("bootstrap of 100 and 400 separate processes on one core, with kinship", _one_core),
+    "setups": Part("encrypted bootstrap of 10 to 100, with each kind of seeds, and on bare grpcio", _setups),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "slowed": Part("bootstrap and crash of 1,000 and 2,000 on one machine, with slowed timers", _slowed),
     "spread": Part("bootstrap with joiners that begin within 10 s, for the paper's table 1", _spread),
     "faults": Part("packet loss and flip-flop; needs root", _faults),
-    "stability": Part("view changes in ten minutes of the paper's two faults; needs root", _stability),
+    "stability": Part("view changes in two minutes of the paper's two faults; needs root", _stability),
     "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),
     "life": Part("the life of a service with views, shards or messages, beside kinship", _life),

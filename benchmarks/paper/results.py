@@ -21,6 +21,7 @@ _LABELS = {
     "rapid-embedded": "rapid",
     "rapid-voters": "rapid, five voters",
     "zookeeper": "ZooKeeper",
+    "grpcio": "bare grpcio",
 }
 
 
@@ -117,7 +118,9 @@ class Results:
         failed = [entry.run for entry in counted if entry.run.outcome == FAILED]
         if len(failed) < len(counted):
             how = "timed out" if all(_TIMEOUT.match(run.problem or "") for run in failed) else FAILED
-            return replace(figure, template="{}" + f"; {len(failed)} of {len(counted)} {how}" * bool(failed))
+            return (
+                replace(figure, template=f"{{}}; {len(failed)} of {len(counted)} {how}") if failed else figure
+            )
         problem = failed[0].problem or ""
         if timeout := _TIMEOUT.match(problem):
             return replace(figure, template=f"not within {timeout[1]}")
@@ -130,5 +133,5 @@ class Results:
         if not any(run.outcome == OK for run in self):
             return figure
         times = [entry.values["removal_seconds"] for entry in self.entries if entry.values.get("is_exact")]
-        template = f"{len(times)} of {len(figure.entries)}" + ", {} s" * bool(times)
+        template = f"{len(times)} of {len(figure.entries)}" + (", {} s" if times else "")
         return replace(figure, values=times, template=template)

@@ -88,7 +88,8 @@ class Table:
         counts = sorted({len(figure.entries) for figure in self.figures()})
         count = f"{counts[0]} to {counts[-1]}" if counts[1:] else counts[0]
         parts = ",".join(dict.fromkeys(entry.part for entry in entries))
-        facts = [f"`make paper PARTS={parts}{f' OPTIONS={self.options}' * bool(self.options)}`"]
+        options = f" OPTIONS={self.options}" if self.options else ""
+        facts = [f"`make paper PARTS={parts}{options}`"]
         facts.append("one run" if count == 1 else f"medians of {count} runs")
         facts.append(f"commit {code}")
         if machine is not None:

@@ -9,11 +9,17 @@ from benchmarks.paper.documents import MARKED
 from benchmarks.paper.page import TABLES
 from benchmarks.paper.results import Results
 from benchmarks.paper.tables import Figure
+from rapid._tools.bench.tables import NOTHING
 
 from .blocks import ROOT
 
 RANGE = re.compile(r" \([\d.,]+ to [\d.,]+\)")
-SYSTEMS = {"Rapid": "rapid", "memberlist": "memberlist", "kinship": "kinship-raised"}
+SYSTEMS = {
+    "Rapid": "rapid",
+    "memberlist": "memberlist",
+    "kinship": "kinship-raised",
+    "bare grpcio": "bare grpcio",
+}
 
 
 def list_comparisons(text):
@@ -34,7 +40,7 @@ def is_repeated(readme, page):
     """Return whether the page repeats each row of the README's table."""
     rows = [row for row in list_comparisons(readme) if row.keys() <= SYSTEMS.keys()]
     assert rows
-    wanted = ({(SYSTEMS[name], cell) for name, cell in row.items()} for row in rows)
+    wanted = ({(SYSTEMS[name], cell) for name, cell in row.items() if cell != NOTHING} for row in rows)
     return all(any(row <= found.items() for found in list_comparisons(page)) for row in wanted)
 
 

@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from benchmarks.paper import layouts
 from rapid._tools.bench import answer_plots, report
 from rapid._tools.bench.answer import list_sentences
 from rapid._tools.bench.comparison import tabulate_ratios
@@ -116,12 +115,10 @@ def test_a_system_that_sometimes_finishes_is_compared_by_those_runs(store, sessi
     assert re.search(r"kinship took 4\.?0? times as long .*kinship: 1 of 2 failed", tell(store)[0])
 
 
-def test_a_timeout_is_drawn_at_its_limit_although_it_was_noticed_later(store, monkeypatch):
+def test_a_timeout_is_drawn_at_its_limit_although_it_was_noticed_later(store):
     fail(store, store.session(replace(ORIGIN, step_limit=60.0)), "kinship", after=95.0)
-    figures = []
-    monkeypatch.setattr(layouts, "render_svg", figures.append)
-    layouts.plot_layouts(read(store))
-    assert [y for line in figures[0].axes[0].lines for y in line.get_ydata()] == [60.0]
+    plot = answer_plots.plot_times(*read(store))
+    assert [y for line in plot.figure.axes[0].lines for y in line.get_ydata()] == [60.0]
 
 
 def test_a_crash_is_drawn_with_a_line_for_each_survivor_of_the_median_run(store, session):
@@ -134,17 +131,15 @@ def test_a_crash_is_drawn_with_a_line_for_each_survivor_of_the_median_run(store,
     assert [line.get_xdata()[1] for line in lines] == [4, 3.5, 3]
 
 
-def test_no_legend_or_label_leaves_its_picture(store, session, monkeypatch):
+def test_no_legend_or_label_leaves_its_picture(store, session):
     for system in ("rapid-embedded", "kinship-raised"):
         finish(store, session, system, 2.0)
         crash_of_four(store, session, system, 2.0)
     fail(store, session, "memberlist")
     figures = []
-    monkeypatch.setattr(layouts, "render_svg", figures.append)
-    layouts.plot_layouts(read(store))
     for draw in (answer_plots.plot_answer, plots):
         figures += [plot.figure for section in read(store) for plot in draw(section)]
-    assert len(figures) == 8
+    assert len(figures) == 7
     for figure in figures:
         figure.draw_without_rendering()
         assert all(figure.bbox_inches.contains(*corner) for corner in figure.get_tightbbox().corners())

@@ -86,24 +86,17 @@ class TestReport:
             store.end(run, OK, measurements={"crash_seconds": 1.5, "crash_views": 1})
         assert "; one run;" in TABLES["headline"](Results.read(tmp_path)).caption()
 
-    def test_the_bootstrap_by_size_gives_a_table_and_a_plot_with_each_system(self, tmp_path):
+    def test_the_bootstrap_by_size_gives_a_table_with_its_floor_and_a_plot(self, tmp_path):
         for system in ("rapid-embedded", "memberlist"):
-            add_bootstrap(tmp_path, "sizes", system)
-        assert "| members | rapid | memberlist |\n|---|---|---|\n| 3 | 2.5 | 2.5 |" in report(tmp_path)[0]
+            add_times(tmp_path, "setups", system, [2.5], plan.RECOMMENDED)
+        add_times(tmp_path, "setups", "grpcio", [1])
+        assert (
+            "| members | rapid | memberlist | bare grpcio | lower of rapid and kinship |\n"
+            "|---|---|---|---|---|\n"
+            "| 100, 3 seeds | 2.5 | 2.5 | 1 | - |\n\n"
+        ) in report(tmp_path)[0]
         copy_plots(tmp_path, tmp_path)
         assert "memberlist" in (tmp_path / "bootstrap.svg").read_text()
-
-    def test_separate_and_shared_processes_have_a_table_each_and_share_the_plot(self, tmp_path):
-        add_bootstrap(tmp_path, "separate", "rapid-embedded")
-        with open_store(tmp_path, "sizes") as store:
-            shared = Plan("bootstrap", "memberlist", "1", 6, 1, (("members_per_process", 50), ("slow", 1)))
-            store.end(store.begin(store.session(ORIGIN), shared), OK, measurements={"bootstrap_seconds": 7})
-        tables = [TABLES[name](Results.read(tmp_path)) for name in ("separate", "sizes")]
-        assert [table.format().splitlines()[2:] for table in tables] == [["| 3 | 2.5 |"], ["| 6 | 7 |"]]
-        copy_plots(tmp_path, tmp_path)
-        svg = (tmp_path / "bootstrap.svg").read_text()
-        assert (svg.count("memberlist"), svg.count("rapid-embedded")) == (1, 0)
-        assert svg.index("one process for each member") < svg.index("50 members in each process")
 
     def test_the_picture_of_the_readme_shows_the_runs_of_its_table(self, tmp_path):
         for part, system, seconds in (
@@ -124,8 +117,8 @@ class TestReport:
                 )
                 store.end(run, OK, measurements={"restart_seconds": nodes / 10})
         text = report(tmp_path)[0]
-        assert "| one restart among 5, s | 0.50 | - |\n| one restart among 80, s | 8 | - |" in text
-        assert text.count("one restart") == 2, "the headline has neither"
+        rows = re.findall(r"rolling restart of ([\w, ]+) \| ([\d.]+)", text)
+        assert rows == [("80", "8"), ("5, s", "0.50"), ("80, s", "8")], "the headline has only the larger"
 
     @pytest.mark.parametrize("in_turn", [False, True])
     def test_the_caption_of_the_faults_says_how_the_systems_ran(self, tmp_path, in_turn):
@@ -212,21 +205,18 @@ def add_times(out, part, system, times, joining=plan.ONE_SEED, nodes=100):
     ("times", "verdict"), [((4, 4.1, 4.2), "rapid"), ((1, 1.05, 1.1), "kinship"), ((2, 4, 5), "undecided")]
 )
 def test_a_table_names_the_faster_system_only_if_the_runs_show_it(tmp_path, times, verdict):
-    add_times(tmp_path, "separate", "rapid-embedded", (2, 2.1, 2.2))
-    add_times(tmp_path, "separate", "kinship-raised", times)
-    assert TABLES["separate"](Results.read(tmp_path)).format().endswith(f"| {verdict} |")
+    add_times(tmp_path, "setups", "rapid-embedded", (2, 2.1, 2.2))
+    add_times(tmp_path, "setups", "kinship-raised", times)
+    assert TABLES["setups"](Results.read(tmp_path)).format().endswith(f"| {verdict} |")
 
 
-@pytest.mark.parametrize(("name", "seconds"), [("headline", 3), ("peers", 2)])
-def test_a_bootstrap_has_the_same_value_in_every_table(tmp_path, name, seconds):
+def test_the_headline_has_the_recommended_start_beside_its_floor(tmp_path):
     add_times(tmp_path, "plain", "rapid-embedded", [9])
-    add_times(tmp_path, "peers", "zookeeper", [1])
-    add_times(tmp_path, "separate", "rapid-embedded", [2])
+    add_times(tmp_path, "setups", "grpcio", [1])
     add_times(tmp_path, "setups", "rapid-embedded", [3], plan.RECOMMENDED)
     add_times(tmp_path, "setups", "rapid-embedded", [4], replace(plan.RECOMMENDED, seeds="all"))
-    row, *_ = TABLES[name](Results.read(tmp_path)).rows
-    assert row[1].values == [seconds]
-    assert name == "headline" or row[-1].values == [1]
+    (row,) = TABLES["headline"](Results.read(tmp_path)).rows
+    assert (row[1].values, row[-1].values) == ([3], [1])
 
 
 def test_the_headline_has_the_start_of_20_beside_that_of_100_and_is_not_cut_down_to_them(tmp_path):
@@ -239,11 +229,13 @@ def test_the_headline_has_the_start_of_20_beside_that_of_100_and_is_not_cut_down
 
 
 def test_a_system_that_times_out_runs_once_at_that_size_and_set_up(tmp_path, monkeypatch):
-    slow, ran = {("memberlist", (250,), 3), ("rapid-embedded", (250,), "witness")}, []
+    slow, ran = {("memberlist", (100,), 3), ("rapid-embedded", (20,), "witness")}, []
     bench.configure(parser := argparse.ArgumentParser())
 
     def run_batch(batch, *_):
         (step,) = batch.steps
+        if not step.runs:
+            return []
         asked, options = parser.parse_args(step.command[4:]), tuple(step.joining.as_options().items())
         with open_store(tmp_path, "setups") as store:
             for peer in asked.peers:
@@ -258,9 +250,9 @@ def test_a_system_that_times_out_runs_once_at_that_size_and_set_up(tmp_path, mon
     monkeypatch.setattr(command, "origin", lambda _: ORIGIN)
     setup = Setup(tmp_path, Scale())
     command._run_batches(list(plan_batches(setup, ["setups"], 2)), setup, ORIGIN, None)
-    assert len(set(ran)) == 50
+    assert len(set(ran)) == 19
     assert {case for case in ran if ran.count(case) == 1} == slow
-    assert "| 250, witness, encrypted | not within 60 s | - | - | - |" in report(tmp_path)[0]
+    assert "| 20, witness | not within 60 s | - | - | - | - |" in report(tmp_path)[0]
 
 
 class TestPages:
@@ -285,7 +277,7 @@ class TestPages:
 class TestPlan:
     @pytest.mark.parametrize(
         ("cores", "gigabytes", "nodes", "larger"),
-        [(2, 24, 100, (200,)), (1, 2, 20, ()), (6, 48, 100, (500,)), (200, 400, 100, (1000, 1500, 2000))],
+        [(2, 24, 50, (200,)), (1, 2, 20, ()), (6, 48, 100, (500,)), (200, 400, 100, (1000, 1500, 2000))],
     )
     def test_sizes_follow_from_the_machines(self, cores, gigabytes, nodes, larger):
         scale = Scale.fit(cores, gigabytes * 10**9)
@@ -299,18 +291,16 @@ class TestPlan:
         batches = plan_batches(setup, list(PARTS), 2)
         steps = [(batch.part, step) for batch in batches for step in batch.steps if step.runs]
         for part, step in steps:
-            is_local = part in ("noise", "one-core", "separate", "setups", "sizes", "stability")
+            is_local = part in ("noise", "setups", "stability")
             expected = None if is_local else inventory
             arguments = step.command[step.command.index("bench") + 1 :]
             assert str(parser.parse_args(arguments).inventory) == str(expected)
         runs = [(part, run) for part, step in steps for run in step.runs if part != "setups"]
         setups = [(step.joining, run) for part, step in steps for run in step.runs if part == "setups"]
-        assert len(setups) == len(set(setups)) == 2 * 5 * (3 * 3 + 1)
+        assert len(setups) == len(set(setups)) == 2 * (6 * 3 + 1)
         # six systems twice: four sizes of the lifecycle, four faults, a restart and the cold bootstrap;
-        # then three bootstraps of two, and two rates of noise for three;
-        # then the spread bootstrap of two, and seven sizes and two lasting faults of three;
-        # then two sizes of two on one core
-        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 2) + 3 * 2 + 2 * 3 + 2 + 9 * 3 + 2 * 2)
+        # then two rates of noise for three, the spread bootstrap of two, and two lasting faults of three
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 2) + 2 * 3 + 2 + 2 * 3)
 
     def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
         batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
