@@ -465,3 +465,18 @@ def test_a_member_recovers_when_no_listed_member_can_follow_into_its_forced_clus
     assert stage.until(lambda: agree(nodes, len(nodes)), 60.0)
     assert nodes[0].stats["new_clusters_forced_again"] == crashes, "otherwise it has returned to the majority"
     assert not stage.told(nodes[0], ForceNewClusterRejected)
+
+
+def test_a_sole_member_recovers_when_it_has_admitted_a_straggler_that_has_given_up() -> None:
+    stage = ScriptedNetwork()
+    *dead, forcer, straggler = stage.form(4)
+    for node in dead:
+        stage.crash(node)
+    stage.keep = lambda source, to, message: False
+    force(stage, forcer)
+    assert stage.until(lambda: view(forcer).size == 1, SETTLED)
+    stage.keep = lambda source, to, message: not isinstance(message, Snapshot)
+    assert stage.until(lambda: view(forcer).size == 2 and straggler.stats["merges_failed"], 90.0)
+    stage.keep = lambda source, to, message: True
+    assert stage.until(lambda: agree([forcer, straggler], 2), 90.0)
+    assert forcer.stats["new_clusters_forced_again"] == 1
