@@ -214,7 +214,7 @@ def cut_off_from_half_of_the_observers() -> None:
 
 def the_rest_goes_on_under_loss() -> None:
     """Half of the members are gone, and three of ten messages."""
-    for seed in range(3):
+    for seed in range(8):
         world = stable_cluster(10, seed)
         world.crash([host.endpoint for host in world.hosts[5:]], silent=True)
         world.run(15.0)

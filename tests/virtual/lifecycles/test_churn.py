@@ -118,6 +118,8 @@ def test_a_worker_whose_only_seed_restarts_with_a_wrong_name_stops_no_shard(work
         await network.until(lambda: len(service.owners) == SHARDS)
         await asyncio.gather(*(network.add(seeds=seeds[:1], votes=False) for _ in range(workers)))
         await network.stop(seeds[0])
+        # a process that the library has halted ends without its finally clauses
+        service.owners = {shard: at for shard, at in service.owners.items() if at != seeds[0]}
 
         async def misnamed():
             async with rapid.Cluster(seeds[0], seeds=seeds, cluster_name="shpo"):
