@@ -89,6 +89,7 @@ async def test_a_sick_member_is_named_as_by_rapid_status_and_marked_on_other_pag
         assert "rapid.s" not in await page.inner_text("body")
 
 
+@pytest.mark.slow
 async def test_a_blocked_loop_shows_without_a_new_view():
     blocks, continues = threading.Event(), threading.Event()
 
@@ -113,6 +114,7 @@ async def test_a_blocked_loop_shows_without_a_new_view():
         await header(page, "Healthy")
 
 
+@pytest.mark.slow
 async def test_a_stopped_voter_is_missed_but_has_not_crashed(fleet, tmp_path):
     seeds = free_endpoints(3)
     (first, url), (second, _), (third, _) = [
@@ -145,6 +147,7 @@ async def test_a_frozen_or_killed_agent_is_not_shown_as_current(fleet):
         await header(page, "No connection")
 
 
+@pytest.mark.slow
 async def test_after_a_lost_quorum_the_history_says_who_crashed_and_who_moved(fleet):
     seeds, options = free_endpoints(5), ("--set", "quorum_timeout=3")
     [(first, url)] = await start_seeds(fleet, seeds[:1], seeds, *options)
@@ -188,6 +191,7 @@ async def test_a_process_that_does_not_vote_shows_all_reports_and_a_lost_majorit
         await header(page, "No majority", "of 4 voters")
 
 
+@pytest.mark.slow
 async def test_a_server_counts_its_clients_which_say_when_they_have_no_view(fleet):
     [address] = free_endpoints(1)
     _, url = await start(fleet, "--client", "--seed", address)
@@ -228,6 +232,7 @@ async def test_a_failure_from_before_the_page_stays_until_the_address_leaves():
         await text(page, "#summary", "")
 
 
+@pytest.mark.slow
 async def test_a_search_for_a_shard_leaves_its_owner():
     async with AsyncExitStack() as stack:
         members, blocks = [], []
@@ -255,6 +260,7 @@ async def test_a_search_for_a_shard_leaves_its_owner():
         await text(page, "#found", "2 of 4")
 
 
+@pytest.mark.slow
 async def test_many_tabs_stay_current_beside_all_event_streams(fleet):
     agent, url = await start(fleet, *LAN)
     with ExitStack() as streams:
@@ -269,6 +275,7 @@ async def test_many_tabs_stay_current_beside_all_event_streams(fleet):
                 await header(tab, "Healthy", "2 members")
 
 
+@pytest.mark.slow
 async def test_twenty_members_on_both_sides_of_a_partition_and_on_a_phone():
     settings = rapid.Settings.local(probe_interval=0.5, probe_timeout=0.4)
     async with Network(settings) as network, AsyncExitStack() as stack:

@@ -348,6 +348,7 @@ async def test_the_page_follows_the_dark_mode() -> None:
         assert sum(map(int, dark[4:-1].split(","))) < 150 < 600 < sum(map(int, light[4:-1].split(",")))
 
 
+@pytest.mark.slow
 async def test_five_hundred_members() -> None:
     stub = Stub()
     stub.change(member(number, metadata={"zone": f"z{number % 3}", "role": "cache"}) for number in range(500))
@@ -560,6 +561,7 @@ async def test_selected_text_outlasts_changes_around_it() -> None:
         assert (await page.evaluate("getSelection().toString()")).strip() == str(member(1).node_id)
 
 
+@pytest.mark.slow
 async def test_the_header_names_the_rarer_problems(monkeypatch: pytest.MonkeyPatch) -> None:
     stub = Stub()
     stub.change([member(0)])

@@ -202,6 +202,7 @@ async def test_clients_outlive_a_full_restart(network, end, addresses):
     assert servers[0].view.cluster_id != before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @pytest.mark.parametrize("durable", [False, True])
 @virtual(seeds=2)
@@ -340,6 +341,7 @@ async def test_a_client_of_another_cluster_fails_with_the_cause(network, options
     assert network.now - began == pytest.approx(30, abs=1)
 
 
+@pytest.mark.slow
 @virtual
 async def test_clients_spread_over_the_servers_and_return_to_a_restarted_one(network):
     first, *others = await network.start(3)
