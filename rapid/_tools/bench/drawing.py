@@ -75,7 +75,7 @@ def _warn_of_disturbance(shown: Iterable[tuple[str, Run]]) -> str:
     if not names:
         return ""
     which = "all runs" if all(disturbed for _, disturbed in runs) else f"runs of {', '.join(names)}"
-    return f"Other programs disturbed {which}, so those times are too high."
+    return f"Other programs disturbed {which}, so the results and their order may be wrong."
 
 
 def render_svg(figure: Figure) -> str:

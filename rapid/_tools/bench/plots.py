@@ -85,7 +85,7 @@ def _distributions(section: Section, what: str) -> Plot:
     real = sorted({cell.nodes for cell in cells if any(run.is_real for run in cell.counted)})
     real = real or sorted({cell.nodes for cell in cells})
     figure, lines = create_figure(max(WIDTH, 3.2 * len(real)), 3.2), {}
-    panels = figure.subplots(1, len(real), sharey=True, squeeze=False)[0]
+    panels = figure.subplots(1, len(real), sharex=True, sharey=True, squeeze=False)[0]
     cells = [cell for cell in cells if cell.nodes in real]
     for panel, nodes in zip(panels, real, strict=True):
         shown = [cell for cell in cells if cell.nodes == nodes]
@@ -95,9 +95,9 @@ def _distributions(section: Section, what: str) -> Plot:
             shares = [(count + 1) / len(times) for count in range(len(reached))]
             style = choose_style(section, cell)
             (lines[cell.label],) = panel.step([0.0, *reached], [0.0, *shares], where="post", **style)
-        _time_axis(panel, [time for cell in shown for time in cell.times if time is not None])
         panel.set(title=f"{nodes:,} members", xlabel="seconds", ylim=(0, 1.02))
-    panels[0].set_ylabel("share of members done")
+    _time_axis(panels[0], [time for cell in cells for time in cell.times if time is not None])
+    panels[0].set_ylabel("share with the final view")
     _finish(figure, section, cells, lines)
     sizes = ", ".join(map(str, real))
     runs = count_runs(cells, lambda cell: len(cell.used) + cell.failed)
@@ -131,7 +131,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
         panel.set_title(fill(find_title(name), 32))
         mark_sizes(panel, sizes)
         highest = max(value for cell in counted for value in cell.column(name))
-        panel.set(xlabel="members", xlim=(sizes[0] / width**0.15, sizes[-1] * width**0.15))
+        panel.set(xlim=(sizes[0] / width**0.15, sizes[-1] * width**0.15))
         panel.set_ylim(0, 1.08 * highest or 1)
         if all(value == int(value) for cell in counted for value in cell.column(name)):
             panel.locator_params(axis="y", integer=True)
@@ -154,14 +154,25 @@ def mark_sizes(panel: Axes, sizes: Sequence[int]) -> None:
     for size in reversed(sizes[:-1]):
         if min(labels) / size >= max(2.0, sizes[-1] / sizes[0]) ** room:
             labels[size] = f"{size:,}"
-    panel.set_xscale("log")
+    panel.set(xscale="log", xlabel="members (logarithmic)")
     panel.set_xticks(sizes, [labels.get(size, "") for size in sizes])
     panel.minorticks_off()
 
 
 def _finish(figure: Figure, section: Section, cells: Sequence[Cell], lines: Mapping[str, Any]) -> None:
     legend = {mark_label(label, cells): line for label, line in lines.items()}
-    finish(figure, section.qualify(name_case(section.cells[0].runs[0])), legend, list_used(cells))
+    finish(figure, name_section(section, cells), legend, list_used(cells))
+
+
+def name_section(section: Section, cells: Sequence[Cell]) -> str:
+    """Return a figure's title: the experiment, its conditions, and the runs behind each of these series."""
+    run = section.cells[0].runs[0]
+    title = section.qualify(name_case(run))
+    if run.experiment in START and run.joining.is_default:
+        title += "; one seed; unencrypted"
+    least, most = (pick((len(cell.used) or cell.failed for cell in cells), default=0) for pick in (min, max))
+    runs = f"{least} to {most} runs" if least < most else f"{most} run{'' if most == 1 else 's'}"
+    return f"{title}; {runs} each"
 
 
 def list_used(cells: Sequence[Cell]) -> list[tuple[str, Run]]:
@@ -314,4 +325,5 @@ def _time_axis(panel: Axes, times: list[float]) -> None:
     positive = [time for time in times if time > 0]
     if positive and max(positive) > WIDE * min(positive):
         panel.set_xscale("log")
+        panel.xaxis.set_major_formatter(lambda seconds, _: f"{seconds:g}")
         panel.xaxis.set_minor_formatter("")

@@ -33,7 +33,7 @@ _MARKUP = re.compile(r"[\\`*$]|^#|(?<![^\W_])_|_(?![^\W_])|\](?=[(:])|~(?=.*~)")
 """The characters that Markdown would interpret. Others, such as the underscore of a setting, stay legible."""
 _LONGEST_NUMBER = len("10,000 (10,000 to 10,000)")
 _STYLE = """
-body { font: 16px/1.5 system-ui, sans-serif; max-width: 75rem; margin: 2rem auto; padding: 0 1rem; }
+body { font: 16px/1.5 system-ui, sans-serif; max-width: 88rem; margin: 2rem auto; padding: 0 1rem; }
 body { overflow-wrap: break-word; }
 h1, h2, h3 { line-height: 1.25; }
 p, ul, dl, figcaption { max-width: 52rem; }
@@ -46,6 +46,7 @@ table { border-collapse: collapse; margin: 1rem 0; font-size: 13px; }
 th, td { padding: .25rem .45rem; border-bottom: 1px solid #ddd; text-align: left; }
 th { vertical-align: bottom; }
 td.number { white-space: nowrap; font-variant-numeric: tabular-nums; }
+@media (60rem < width < 90rem) { td.number { white-space: normal; } }
 td.prose { min-width: 7rem; }
 figure { margin: 1.5rem 0; }
 figure svg { max-width: 100%; min-width: 36rem; height: auto; }

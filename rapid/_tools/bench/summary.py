@@ -36,6 +36,8 @@ def summary(sections: Sequence[Section]) -> tuple[Sequence[str], list[list[str]]
             if ranked:
                 ranked += [cell for cell in cells if cell.waits and cell.runs[0].is_real]
             trouble = "; ".join(f"{cell.label}: {cell.trouble}" for cell in cells if cell.trouble)
+            if len(cells) > 1 and trouble and len({cell.trouble for cell in cells}) == 1:
+                trouble = f"each system: {cells[0].trouble}"
             if ranked or trouble:
                 title = find_title(name) if ranked else NOTHING
                 rows.append(

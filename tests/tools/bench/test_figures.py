@@ -60,7 +60,13 @@ def test_each_figure_of_disturbed_runs_says_so(store):
     assert all("disturbed runs of rapid, so" in text for text in figures.values())
     bootstrap(store, "rapid", 10)
     figures = render(store)
-    assert all("1 disturbed, left out" in text and "too high" not in text for text in figures.values())
+    assert all("1 disturbed, left out" in text and "Other programs" not in text for text in figures.values())
+
+
+def test_each_figure_of_a_bootstrap_names_its_set_up_and_its_runs(store):
+    for system in ("rapid", "rapid", "memberlist"):
+        bootstrap(store, system, 10)
+    assert all("one seed; unencrypted; 1 to 2 runs each" in text for text in render(store).values())
 
 
 def test_the_figure_of_a_disturbed_crash_says_so(store, monkeypatch):
