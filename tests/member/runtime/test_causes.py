@@ -14,3 +14,9 @@ def test_nobody_is_told_to_start_a_seed_that_was_never_asked(unresolved, is_advi
     reason = Reason("no seed answered", Cause.NO_FOUNDER, remedy="start it", silent_seeds=silent)
     told = str(explain_join(reason.prefix("too late: "), {unresolved: explain_delay(1.0)}))
     assert ("start it" in told, f"{unresolved}: its name was not resolved" in told) == (is_advised, True)
+
+
+def test_seeds_with_another_secret_share_one_sentence():
+    errors = dict.fromkeys(("a:1", "b:1", "c:1"), Reason("the secrets differ", Cause.TLS))
+    told = str(explain_join(Reason("no seed answers"), errors))
+    assert told == "a:1, b:1, c:1: the secrets differ; no seed answers"
