@@ -222,7 +222,8 @@ class VotersMissing(NamedTuple):
 
     @override
     def __str__(self) -> str:
-        return f"the quorum needs {self.needed} of these voters: {', '.join(map(str, self.voters))}"
+        # further voters may be missing: a member asks only a sample, and a non-voter asks rarely
+        return f"the quorum needs at least {self.needed} of these voters: {', '.join(map(str, self.voters))}"
 
 
 class NetworkQuality(NamedTuple):

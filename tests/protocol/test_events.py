@@ -13,4 +13,4 @@ def test_an_outranked_cluster_names_its_rival():
 
 def test_a_lost_quorum_names_the_voters():
     missing = VotersMissing((Endpoint("a", 1), Endpoint("b", 2)), 1)
-    assert str(missing) == "the quorum needs 1 of these voters: a:1, b:2"
+    assert str(missing) == "the quorum needs at least 1 of these voters: a:1, b:2"

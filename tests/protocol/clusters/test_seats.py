@@ -149,7 +149,7 @@ def test_a_member_that_waits_for_a_quorum_names_the_voters():
     run(process, 2.0)
     assert process.events(VotersMissing) == [VotersMissing((at(1), at(2), at(3), at(4)), 2)]
     assert str(process.events(VotersMissing)[0]).startswith(
-        f"the quorum needs 2 of these voters: {at(1)}, {at(2)}"
+        f"the quorum needs at least 2 of these voters: {at(1)}, {at(2)}"
     )
     process.run_answered(4.0)
     assert process.node.epoch.missing_voters(4.0) is None

@@ -23,7 +23,7 @@ def advise_command(members: Sequence[Report], *arguments: str) -> str | None:
         if is_loopback(url["host"]):
             return (
                 f"run 'rapid {command}' on the host, or in the container, of {report['endpoint']}, with"
-                " RAPID_ADMIN_TOKEN set if that member has an admin token"
+                " its admin token in RAPID_ADMIN_TOKEN; a member without one refuses this"
             )
         return f"run 'rapid {command}' on any host that reaches this URL, with the token in RAPID_ADMIN_TOKEN"
     return None
