@@ -32,7 +32,7 @@ def printed(monkeypatch):
 
 def printed_by(printed, member):
     address = member if isinstance(member, str) else str(member.endpoint)
-    return [(event, fields["reason"]) for local, event, fields in printed if local == address]
+    return [(event, str(fields["reason"])) for local, event, fields in printed if local == address]
 
 
 def logged(network, event):
