@@ -89,7 +89,7 @@ def _plain_cells(results: Results) -> list[Figure]:
 
 def headline(results: Results) -> Table:
     """Return the README's table, which repeats some medians of Performance."""
-    own, lossy = _select_compared(results), results.of("stability").where(experiment="loss-out")
+    own = _select_compared(results)
     crashed, idle, restarted = (own.where(experiment=name) for name in ("crash", "idle", "churn"))
     formed = results.where(experiment="bootstrap", joining=RECOMMENDED)
     sizes = dict.fromkeys((USUAL_SIZE, max(formed.distinct("nodes"), default=0)))
@@ -97,7 +97,6 @@ def headline(results: Results) -> Table:
     rows = (
         ("seconds to remove a killed tenth of {} members", crashed, "crash_seconds"),
         ("changes of the member list for that removal", crashed, "crash_views"),
-        ("healthy members removed while one of {} loses 80 % of what it sends", lossy, "healthy_removed"),
         *((start, formed.where(nodes=size), "bootstrap_seconds") for size in sizes),
         ("seconds for each member in a rolling restart of {}", restarted, "restart_seconds"),
         ("CPU use of an idle member, % of a core", idle, "idle_cpu"),
