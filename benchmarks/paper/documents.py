@@ -7,7 +7,7 @@ from pathlib import Path
 
 from benchmarks.paper import comparison, page
 from benchmarks.paper.plan import RECOMMENDED
-from benchmarks.paper.results import STEP, Results, label, read_runs
+from benchmarks.paper.results import STEP, Results, read_runs
 from benchmarks.paper.tables import MixedOrigins, Table
 from rapid._tools.bench import report
 from rapid._tools.bench.answer_plots import plot_removal, plot_times
@@ -80,7 +80,7 @@ def copy_plots(out: Path, figures: Path) -> None:
             shutil.copy(out / drawn, figures / name)
     bootstraps = [run for run in read_runs(out / "setups") if run.joining == RECOMMENDED]
     for section in sections(bootstraps, compare_commits=False):
-        if plot := plot_times(section, lambda cell: label(cell.runs[0].system)):
+        if plot := plot_times(section):
             (figures / "bootstrap.svg").write_text(plot.svg, encoding="utf-8")
     found = sections([*read_runs(out / "plain"), *read_runs(out / "peers")], compare_commits=False)
     crashes = [cell for each in found if each.conditions.experiment == "crash" for cell in each.cells]
