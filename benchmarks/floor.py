@@ -19,16 +19,16 @@ from typing import NamedTuple
 import grpc
 
 from benchmarks.output import Result, record
+from benchmarks.paper.plan import FLOOR
 from rapid._member.transport.tls.secret import SERVER_NAME, derive_certificates
 from rapid._tools.bench.addresses import free_addresses
 
-SYSTEM = "grpcio"
 LIMIT = 60
 """The seconds after which a run fails."""
 
 
 class Start(NamedTuple):
-    """What the processes of one run share. All pass ``barrier`` when they are ready, and again at the end."""
+    """The shared data of one run. All processes pass ``barrier`` when ready, and again at the end."""
 
     seed: str
     members: int
@@ -97,7 +97,7 @@ def measure(members: int) -> Result:
     released, listed = zip(*(start.times.get(timeout=LIMIT) for _ in processes[1:]), strict=True)
     for process in processes:
         process.join(LIMIT)
-    return Result("bootstrap", SYSTEM, members, {"bootstrap_seconds": max(listed) - min(released)})
+    return Result("bootstrap", FLOOR, members, {"bootstrap_seconds": max(listed) - min(released)})
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

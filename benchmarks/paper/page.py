@@ -5,8 +5,7 @@ from dataclasses import replace
 from statistics import median
 
 from benchmarks.exclusive.figures import NAMES
-from benchmarks.floor import SYSTEM as FLOOR
-from benchmarks.paper.plan import IN_TURN, OURS, RECOMMENDED, USUAL_SIZE, VOTERS, WORKLOADS
+from benchmarks.paper.plan import FLOOR, IN_TURN, OURS, RECOMMENDED, USUAL_SIZE, VOTERS, WORKLOADS
 from benchmarks.paper.results import STEP, Results, label
 from benchmarks.paper.tables import Entry, Figure, Table
 from benchmarks.torchrun.scenarios import SCENARIOS

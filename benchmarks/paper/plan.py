@@ -16,6 +16,8 @@ from rapid._tools.bench.peers import BUILT, named
 from rapid._tools.bench.results import FAULTS
 
 OURS = ("rapid-embedded", "rapid-voters")
+FLOOR = "grpcio"
+"""The name under which ``benchmarks.floor`` stores its runs."""
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
 ONE_SEED, RECOMMENDED = Joining(), Joining(3, encrypt=True)

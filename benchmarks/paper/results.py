@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from benchmarks.paper.plan import OURS, PARTS, RESULTS, Step
+from benchmarks.paper.plan import FLOOR, OURS, PARTS, RESULTS, Step
 from benchmarks.paper.tables import Entry, Figure
 from rapid._tools.bench.phases import NOT_REACHED, split_sequences
 from rapid._tools.bench.results import compute_values, measure_wait
@@ -21,7 +21,7 @@ _LABELS = {
     "rapid-embedded": "rapid",
     "rapid-voters": "rapid, five voters",
     "zookeeper": "ZooKeeper",
-    "grpcio": "bare grpcio",
+    FLOOR: "bare grpcio",
 }
 
 

@@ -10,7 +10,7 @@ USE_POOL = "write 'async with pool.use() as client:', or 'with' on a thread, and
 
 
 def explain_removed[Class: type](step: str, *names: str) -> Callable[[Class], Class]:
-    """Make a class name ``step`` when one of these methods is looked up. Type checkers see no such method."""
+    """Make a look-up of these methods raise AttributeError with ``step``. Type checkers reject them too."""
 
     def find(self: object, name: str) -> object:
         if name in names:
