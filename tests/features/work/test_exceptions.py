@@ -80,8 +80,51 @@ async def timed_out(work):
     await asyncio.gather(work(), work())
 
 
+async def timed_out_beside_a_quick_end(work):
+    await asyncio.gather(work(), asyncio.gather(work()), forever())
+
+
+async def cancelled_by_the_failure(work):
+    await asyncio.gather(timed_out_beside_a_quick_end(work), fail())
+
+
+async def during_a_timeout_of_its_own(work):
+    async def retry():
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0.05):
+                try:
+                    await forever()
+                finally:
+                    await asyncio.sleep(0.1)
+        await forever()
+
+    await asyncio.gather(work(), work(), retry(), fail())
+
+
+async def gather(work):
+    """An application's own function, whose callbacks are named like those of asyncio."""
+    tasks = [asyncio.create_task(work()) for _ in range(2)]
+    for task in tasks:
+        task.add_done_callback(lambda _: tasks.pop())
+    await asyncio.gather(*tasks, fail())
+
+
+BODIES = (
+    flat,
+    nested,
+    in_a_child,
+    in_children_that_fail_together,
+    eager,
+    timed_out,
+    timed_out_beside_a_quick_end,
+    cancelled_by_the_failure,
+    during_a_timeout_of_its_own,
+    gather,
+)
+
+
 @each_kind
-@pytest.mark.parametrize("body", [flat, nested, in_a_child, in_children_that_fail_together, eager, timed_out])
+@pytest.mark.parametrize("body", BODIES)
 @virtual
 async def test_the_rest_of_a_gather_has_ended_before_the_next_turn(network, run, body):
     steps = []
