@@ -173,6 +173,20 @@ def test_joiners_that_only_a_later_seed_can_reach_stay_out_of_a_small_cluster(co
     assert world.counts["QuorumLost"] == 0
 
 
+@pytest.mark.parametrize("count", [1, 4])
+def test_joiners_that_only_their_seed_can_reach_stay_out_of_a_running_cluster(count):
+    world = World(1, trace_limit=0)
+    members = add(world, 3 + count, 1, 1)
+    world.start(members[:3])
+    world.expect_agreement(5.0)
+    before = world.newest
+    world.black_hole(members[3:], members[1:3])
+    world.start(members[3:])
+    world.run(20.0)
+    assert set(world.newest.endpoints) == set(before.endpoints)
+    assert max(list_sizes(world)) == 3
+
+
 @pytest.mark.parametrize("count", [1, 2, 3, 6])
 def test_joiners_that_only_the_founder_can_reach_do_not_cost_the_quorum(count):
     world = World(1, trace_limit=0)
