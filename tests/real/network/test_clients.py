@@ -51,6 +51,7 @@ def test_the_servers_work_on_through_a_fault_of_their_clients(service, fault):
     since, outside = time.monotonic(), service.outside
     if fault == "come and go":
         clients = service.site.start("visitors", 10, outside.command)
+        wait(lambda: len(clients.find("visit")) > 150, 120)
     else:
         clients = service.site.start("clients", 20, outside.command)
         service.expect_current(clients, 20)
@@ -63,9 +64,7 @@ def test_the_servers_work_on_through_a_fault_of_their_clients(service, fault):
     assert not service.find("shard", since)
     assert max(tick["late"] for tick in service.find("tick", since)) < 1
     clients.send_signal(signal.SIGCONT)
-    if fault == "come and go":
-        assert len(clients.find("visit")) > 150
-    else:
+    if fault != "come and go":
         service.expect_current(clients, 20)
 
 
