@@ -1,6 +1,7 @@
 """``network.stop`` delivers SIGTERM as a supervisor does."""
 
 import asyncio
+import os
 import signal
 import sys
 from contextlib import asynccontextmanager
@@ -9,7 +10,7 @@ import pytest
 from starlette.applications import Starlette
 
 import rapid
-from rapid.testing import VirtualNetwork, virtual
+from rapid.testing import LeftSimulation, VirtualNetwork, virtual
 
 
 def on_loop(callback):
@@ -192,6 +193,26 @@ def test_the_error_of_a_handler_fails_the_run_and_the_real_handler_is_untouched(
     with pytest.raises(ZeroDivisionError):
         VirtualNetwork().run(main)
     assert signal.getsignal(signal.SIGTERM) is before
+
+
+@pytest.mark.parametrize(
+    "send",
+    [lambda number: os.kill(os.getpid(), number), lambda number: signal.raise_signal(number)],
+    ids=["kill", "raise_signal"],
+)
+def test_a_program_that_signals_itself_fails_the_run_and_spares_the_real_process(send):
+    async def main(network):
+        on_loop(print)
+        send(signal.SIGTERM)
+
+    received = []
+    before = signal.signal(signal.SIGTERM, lambda number, _: received.append(number))
+    try:
+        with pytest.raises(LeftSimulation):
+            VirtualNetwork().run(main)
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    assert not received
 
 
 @virtual
