@@ -4,6 +4,7 @@ Only the HTTP request travels to the owner. A user, a tenant or a context variab
 middleware that sets it has to run on the owner.
 """
 
+from functools import partial
 from typing import Any
 
 from rapid.errors import StateError
@@ -56,6 +57,8 @@ def require_untouched(scope: Scope, state: Scope) -> None:
 
 
 def _name(factory: Any) -> str:
-    if hasattr(factory, "__qualname__"):
-        return f"{factory.__module__}.{factory.__qualname__}"
-    return repr(factory)
+    """Return the name of a class or function. Its ``repr`` could show a secret argument."""
+    if isinstance(factory, partial):
+        return _name(factory.func)
+    named = factory if hasattr(factory, "__qualname__") else type(factory)
+    return f"{named.__module__}.{named.__qualname__}"

@@ -44,7 +44,6 @@ LAYERS = {
     "set_state": Middleware(BaseHTTPMiddleware, dispatch=set_state),
     "set_variable": Middleware(set_variable),
     "AuthenticationMiddleware": Middleware(AuthenticationMiddleware, backend=Backend()),
-    "partial": Middleware(partial(set_variable)),
 }
 
 
@@ -73,6 +72,18 @@ def test_middleware_that_is_added_later_fails_the_start(name):
     with pytest.raises(rapid.StateError, match=f"{name}.*after all other") as caught, TestClient(app):
         pass
     assert "GZip" not in str(caught.value)
+
+
+def test_the_error_names_a_partial_without_its_secrets():
+    def sign(app, secret_key):
+        return app
+
+    cors, signing = partial(CORSMiddleware, allow_origins=["*"]), partial(sign, secret_key="hunter2")
+    app = create_app(Middleware(cors), Middleware(signing), SHARDS)
+    with pytest.raises(rapid.StateError, match=r"\.sign sets") as caught, TestClient(app):
+        pass
+    assert "hunter2" not in str(caught.value)
+    assert "CORS" not in str(caught.value)
 
 
 def test_middleware_between_two_sets_of_shards_fails_the_start():
