@@ -120,10 +120,12 @@ def test_a_member_that_has_skipped_views_restores_the_copies_of_all_that_it_hold
     assert service.list_wanted(keys) <= service.list_held()
 
 
-def test_a_crash_that_is_noticed_after_a_join_loses_no_key():
-    service = start(2, [])
+@pytest.mark.parametrize("replicas", [2, 3])
+@pytest.mark.parametrize("joiners", [1, 2, 4, 40])
+def test_a_crash_that_is_noticed_after_a_join_loses_no_key(replicas, joiners):
+    service = start(replicas, [])
     crashed = service.members[1].node_id
-    service.agree([(5, "start", {})])
+    service.agree([(5 + number, "start", {}) for number in range(joiners)])
     service.follow(late=[crashed])
     service.agree([(1, "end", {})])
     service.follow()
