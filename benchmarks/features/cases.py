@@ -133,17 +133,17 @@ async def client(scene: Scene, size: int) -> None:
     pool = await scene.enter(member.pool(str))
     scene.lap("fill a pool")
     use = use_on_thread if isinstance(pool, rapid.blocking.Pool) else use_on_loop
-    await scene.repeat("use in turn", lambda: use(pool, None))
+    await scene.repeat("use in turn", lambda: use(pool))
     await scene.repeat("use by key", lambda: use(pool, "user:42"))
 
 
-def use_on_thread(pool: Any, key: str | None) -> None:
-    with pool.use(key):
+def use_on_thread(pool: Any, *key: str) -> None:
+    with pool.use(*key):
         pass
 
 
-async def use_on_loop(pool: Any, key: str | None) -> None:
-    async with pool.use(key):
+async def use_on_loop(pool: Any, *key: str) -> None:
+    async with pool.use(*key):
         pass
 
 

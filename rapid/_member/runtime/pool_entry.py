@@ -2,7 +2,7 @@
 
 import asyncio
 from contextlib import suppress
-from types import TracebackType
+from types import EllipsisType, TracebackType
 from typing import Protocol
 
 from rapid.errors import StateError
@@ -15,7 +15,7 @@ class Lender[Value](Protocol):
 
     _loop: asyncio.AbstractEventLoop | None
 
-    def _acquire(self, user: Use[Value], key: RingKey | Member | None) -> Entry[Value]: ...
+    def _acquire(self, user: Use[Value], key: RingKey | Member | EllipsisType) -> Entry[Value]: ...
 
     def _release(self, user: Use[Value], entry: Entry[Value]) -> None: ...
 
@@ -53,7 +53,7 @@ class Use[Value]:
     _loop: asyncio.AbstractEventLoop | None = None
     _limit: asyncio.Timeout | None = None
 
-    def __init__(self, pool: Lender[Value], key: RingKey | Member | None) -> None:
+    def __init__(self, pool: Lender[Value], key: RingKey | Member | EllipsisType) -> None:
         self._pool, self._key = pool, key
 
     @property

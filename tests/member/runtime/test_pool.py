@@ -27,12 +27,12 @@ class Connection:
 class Request:
     """A user that keeps its object until ``finish``."""
 
-    def __init__(self, pool, key=None):
+    def __init__(self, pool, *key):
         self._may_end = asyncio.Event()
         self.task = asyncio.create_task(self._run(pool, key), eager_start=True)
 
     async def _run(self, pool, key):
-        async with pool.use(key) as self.connection:
+        async with pool.use(*key) as self.connection:
             await self._may_end.wait()
             assert not self.connection.closed
 
@@ -51,8 +51,8 @@ def list_urls(pool):
     return "".join(sorted(member.metadata["url"] for member in pool))
 
 
-async def borrow(pool, key=None):
-    async with pool.use(key) as connection:
+async def borrow(pool, *key):
+    async with pool.use(*key) as connection:
         return connection
 
 
@@ -80,9 +80,17 @@ async def test_only_matching_members_are_in_it(network):
         with pytest.raises(rapid.PlacementError, match="ring excludes it"):
             await borrow(pool, second.me)
     async with client.pool(Connection, role="wbe") as pool:
-        for key in (None, "key"):
+        for key in ((), ("key",)):
             with pytest.raises(rapid.PlacementError, match="no member has the role 'wbe'"):
-                await borrow(pool, key)
+                await borrow(pool, *key)
+
+
+@virtual
+async def test_a_missing_leader_is_not_replaced_by_any_member(network):
+    _, client = await start(network)
+    async with client.pool(Connection) as pool:
+        with pytest.raises(TypeError, match="None"):
+            await borrow(pool, client.view.leader(role="primary"))
 
 
 @virtual
@@ -300,7 +308,8 @@ async def test_a_recovered_member_gets_a_new_object_and_loses_no_request(network
         for _ in range(3):
             request, healthy[0] = Request(pool, server.me), False
             await network.until(lambda: list_urls(pool) == "ab")
-            assert {(await borrow(pool, key)).url for key in (None, None, None, *range(50))} == {"a", "b"}
+            assert {(await borrow(pool)).url for _ in range(3)} == {"a", "b"}
+            assert {(await borrow(pool, key)).url for key in range(50)} == {"a", "b"}
             with pytest.raises(rapid.PlacementError, match="is sick"):
                 await borrow(pool, server.me)
             healthy[0] = True
