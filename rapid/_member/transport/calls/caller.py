@@ -28,6 +28,7 @@ from rapid._member.transport.calls.service import Budget, Service
 from rapid._member.transport.calls.turns import Turns
 from rapid._member.transport.failures import TIMED_OUT, read_connection_failure, read_details
 from rapid._member.transport.grpc_options import call_channel_options
+from rapid._member.transport.handshake import CLOSED_UNEXPLAINED, is_closure
 from rapid._member.transport.outbound_stream import (
     CONNECT_TIMEOUT,
     CONNECT_TIMEOUT_BUSY,
@@ -301,6 +302,8 @@ class RemoteLink(Link):
             transport.outages.failed(self._peer, read_connection_failure(details))
         if code is grpc.StatusCode.UNIMPLEMENTED:
             self.end("it serves no calls: it has not entered a context that takes them", unsent=ServiceAbsent)
+        elif code is grpc.StatusCode.UNAVAILABLE and is_closure(details):
+            self.end(str(CLOSED_UNEXPLAINED))
         else:
             self.end(
                 str(read_details(details)),

@@ -504,6 +504,17 @@ async def test_a_request_that_waited_half_its_timeout_is_refused(
     assert not b.handled
 
 
+async def test_a_connection_that_is_closed_at_once_names_the_limit(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    caller, full = await group.add(), await group.add()
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as closer:
+        dial, address = caller.transport.dial, Endpoint(*closer.sockets[0].getsockname())
+        monkeypatch.setattr(caller.transport, "dial", lambda _, *arguments: dial(address, *arguments))
+        with pytest.raises(NotExecuted, match="limit of connections"):
+            await caller.call(full, b"turned away")
+
+
 async def test_a_slow_connection_fails_its_calls_in_time_and_is_kept_for_later_ones(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
