@@ -20,3 +20,10 @@ def test_seeds_with_another_secret_share_one_sentence():
     errors = dict.fromkeys(("a:1", "b:1", "c:1"), Reason("the secrets differ", Cause.TLS))
     told = str(explain_join(Reason("no seed answers"), errors))
     assert told == "a:1, b:1, c:1: the secrets differ; no seed answers"
+
+
+def test_nobody_is_told_to_start_a_seed_that_has_another_secret():
+    silent = [Endpoint("a", 1), Endpoint("b", 1)]
+    reason = Reason("no seed answered", Cause.NO_FOUNDER, remedy="start them", silent_seeds=silent)
+    told = str(explain_join(reason, {"a:1": Reason("the secrets differ", Cause.TLS)}))
+    assert told == "a:1: the secrets differ; no seed answered"
