@@ -8,11 +8,11 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from rapid._member.configuration.sources import written_in
-from rapid._member.parsing import duration
+from rapid._member.parsing import duration, trim
 from rapid._tools.agent.agent_config import configured
 from rapid._tools.agent.command.shard_list import parse_shards
 from rapid._tools.agent.log_lines import printed_log
@@ -25,6 +25,7 @@ lazy from rapid._tools.agent.service import AgentService
 
 STOPPING = ("SIGTERM", "SIGINT")
 PASSED_ON = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
+CREDENTIALS = ("rapid_secret", "rapid_admin_token")
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -89,10 +90,18 @@ def _parse_grace(text: str) -> float:
     raise argparse.ArgumentTypeError(f"{text!r}: expected 0 to 3000 seconds, such as 30 or 2m")
 
 
+def hide_credentials(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment for the command, in which the member's secret and admin token are empty.
+
+    A member refuses an empty value. If the variables were missing, it would silently run without them.
+    """
+    return {name: "" if trim(name).lower() in CREDENTIALS else value for name, value in environment.items()}
+
+
 @printed_log()
 def run(args: argparse.Namespace) -> int:
     """Run the member and the command. The exit status is described in the epilog of ``rapid run``."""
-    environment = dict(os.environ)  # before the import of gRPC adds to it
+    environment = hide_credentials(os.environ)  # before the import of gRPC adds to it
     command = args.program[1:] if args.program[:1] == ["--"] else args.program
     if os.name != "posix":
         return _fail("this system has no process groups; use rapid.singleton in a Python program", 2)

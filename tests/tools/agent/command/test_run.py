@@ -8,6 +8,7 @@ import pytest
 
 from rapid import Cluster, FencingToken, Settings
 from rapid.cli import main
+from rapid.cli.run import hide_credentials
 from tests.support.processes import RAPID, is_running, parent_of
 from tests.support.waiting import until
 
@@ -26,6 +27,23 @@ def started(program):
 
 def alive(*members):
     return [start for member in members for start in started(member) if is_running(start[0])]
+
+
+@pytest.mark.parametrize("spell", [str.upper, str.lower])
+def test_the_command_gets_no_credentials_of_the_member(spell):
+    kept = {"PATH": "/bin", "SECRET": "its own", "RAPID_SECRET_FILE": "/etc/secret", "RAPID_SEEDS": "a:1"}
+    hidden = dict.fromkeys(map(spell, ("RAPID_SECRET", "RAPID_ADMIN_TOKEN")), "confidential")
+    assert hide_credentials(kept | hidden) == kept | dict.fromkeys(hidden, "")
+    assert hide_credentials(kept) == kept
+
+
+@pytest.mark.slow
+async def test_the_secret_reaches_only_the_member(programs, monkeypatch):
+    monkeypatch.setenv("RAPID_SECRET", "3f9c1a7be2d84c06a5f17e90b3d2c8a4")
+    monkeypatch.setenv("RAPID_ADMIN_TOKEN", "9d41c07e5ab34f68b2e0d97c13a5f6e8")
+    member = run(programs, "env | grep ^RAPID_; " + SERVICE)
+    await until(lambda: started(member), programs.describe)
+    assert {"RAPID_SECRET=", "RAPID_ADMIN_TOKEN="} <= set(member.output.splitlines())
 
 
 @pytest.mark.slow
