@@ -109,10 +109,13 @@ def test_a_replaced_file_takes_effect_unless_it_is_unusable(file):
     assert [one["event"] for one in logged] == ["admin token rejected"]
 
 
-def test_a_deleted_file_revokes_its_tokens_until_it_returns(file, monkeypatch):
+@pytest.mark.parametrize(
+    "text", [None, "", " \r\n", f"# {HEX}\n"], ids=["deleted", "empty", "blank", "commented out"]
+)
+def test_a_deleted_or_emptied_file_revokes_its_tokens_until_they_return(file, monkeypatch, text):
     file.write_text(HEX)
     tokens = choose_token(None)
-    file.unlink()
+    file.unlink() if text is None else file.write_text(text)
     with capture_logs() as logged:
         assert [tokens.accept(given) for given in (HEX, HEX, "")] == [False] * 3
     assert [(entry["event"], entry["consequence"]) for entry in logged] == [
