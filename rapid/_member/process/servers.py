@@ -30,7 +30,8 @@ def find_gunicorn_worker() -> Any:
 
 def is_listening(worker: Any) -> bool:
     """Return whether a gunicorn worker still accepts connections."""
-    return all(listener.sock is not None and listener.sock.fileno() >= 0 for listener in worker.sockets)
+    sockets = (listener.sock for listener in worker.sockets)
+    return bool(worker.alive) and all(one is not None and one.fileno() >= 0 for one in sockets)
 
 
 class _Observed:

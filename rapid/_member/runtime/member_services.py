@@ -143,10 +143,12 @@ class MemberServices:
     def before_leave(self, farewell: Callable[[], Coroutine[object, object, None]]) -> None:
         cast("MemberRun", self._started_run).farewells.add(farewell)
 
-    def follow_server(self) -> None:
+    def follow_server(self, worker: object = None) -> None:
         if not self.is_client and self._server_stop is None:
             run = cast("MemberRun", self._started_run)
-            self._server_stop = ServerStop(self, run, self._feed, is_durable=self._arguments[2].durable)
+            self._server_stop = ServerStop(
+                self, run, self._feed, worker, is_durable=self._arguments[2].durable
+            )
 
     def after_close(self, function: Callable[[], object]) -> None:
         self._feed.ended.add_done_callback(lambda _: function())

@@ -32,9 +32,14 @@ POLL = 0.5
 
 
 class ServerStop:
-    """Follows the stop of the server that runs the current event loop, until the member has ended."""
+    """Follows the stop of a server until the member has ended.
 
-    def __init__(self, services: Services, run: MemberRun, feed: Feed, *, is_durable: bool) -> None:
+    That is the gunicorn ``worker``, if given, and otherwise the server that runs the current event loop.
+    """
+
+    def __init__(
+        self, services: Services, run: MemberRun, feed: Feed, worker: object, *, is_durable: bool
+    ) -> None:
         self._services, self._run, self._feed, self._is_durable = services, run, feed, is_durable
         self._stop = services.shared(Stop)
         self._loop = asyncio.get_running_loop()
@@ -45,7 +50,7 @@ class ServerStop:
         self._cleanup = ExitStack()
         self._cleanup.enter_context(observe_stop_signals(self._ask))
         self._cleanup.callback(create_held_task(self._step_down()).cancel)
-        if (worker := find_gunicorn_worker()) is not None:
+        if (worker := worker or find_gunicorn_worker()) is not None:
             self._cleanup.callback(create_held_task(self._watch_port(worker)).cancel)
         services.after_close(self._close)
 
@@ -59,7 +64,7 @@ class ServerStop:
             self._loop.call_soon_threadsafe(self._cleanup.close, context=self._context)
 
     async def _watch_port(self, worker: Any) -> None:
-        """Begin the stop when a worker closes its port. After ``--max-requests``, it gets no signal."""
+        """Begin the stop when a worker accepts no more. After ``--max-requests``, it gets no signal."""
         while is_listening(worker):  # noqa: ASYNC110 - gunicorn has no event for it
             await asyncio.sleep(POLL)
         self._ask()
