@@ -155,7 +155,8 @@ def _split(field: str, value: object) -> list[bytes]:
         words = [password]
     if not words:
         comment = " (# begins a comment)" if "#" in value else ""
-        raise TLSError(field, f"the secret is empty{comment}; {ADVICE}")
+        step = f"; for a command of `rapid run`, set {FILE_VARIABLE} instead" if field == VARIABLE else ""
+        raise TLSError(field, f"the secret is empty{comment}; {ADVICE}{step}")
     if any(word.upper().startswith(f"{VARIABLE}=") for word in words):
         raise TLSError(field, f"expected only the secret, without '{VARIABLE}=' before it")
     if not all(word.isascii() and word.isprintable() for word in words):

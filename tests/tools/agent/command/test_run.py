@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from rapid import Cluster, FencingToken, Settings
+from rapid import Cluster, FencingToken, Settings, TLSError
 from rapid.cli import main
 from rapid.cli.run import hide_credentials
 from tests.support.processes import RAPID, is_running, parent_of
@@ -35,6 +35,12 @@ def test_the_command_gets_no_credentials_of_the_member(spell):
     hidden = dict.fromkeys(map(spell, ("RAPID_SECRET", "RAPID_ADMIN_TOKEN")), "confidential")
     assert hide_credentials(kept | hidden) == kept | dict.fromkeys(hidden, "")
     assert hide_credentials(kept) == kept
+
+
+def test_a_member_in_the_command_is_told_where_to_get_the_secret(monkeypatch):
+    monkeypatch.setenv("RAPID_SECRET", hide_credentials({"RAPID_SECRET": "confidential"})["RAPID_SECRET"])
+    with pytest.raises(TLSError, match="`rapid run`, set RAPID_SECRET_FILE"):
+        Cluster("127.0.0.1:0")
 
 
 @pytest.mark.slow
