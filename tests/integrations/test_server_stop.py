@@ -164,6 +164,21 @@ async def test_pools_skip_a_replica_that_a_stream_keeps_alive(network, create_li
     await counts.add(servers[-1])
 
 
+@pytest.mark.parametrize("all_stop", [False, True])
+@rapid.testing.virtual
+async def test_pools_skip_a_stopping_voter_while_a_replica_without_a_vote_can_grant(network, all_stop):
+    (voter,) = await network.serve(1, create_app, durable=True)
+    (other,) = await network.serve(1, create_app, votes=False, seeds=[voter.endpoint])
+    client = await network.add(client=True, seeds=[voter.endpoint])
+    await asyncio.sleep(5)
+    requests = [await begin(server, "/lock", seconds=8) for server in (voter, other)]
+    stop = asyncio.create_task(network.stop(*([voter, other] if all_stop else [voter])))
+    await asyncio.sleep(3)
+    assert all_stop or [member.endpoint for member in client.view.select()] == [other.endpoint]
+    await stop
+    assert [(await request).status_code for request in requests] == [200, 200]
+
+
 @rapid.testing.virtual
 async def test_metadata_without_room_for_the_mark_cost_no_state(network):
     servers, counts = await start(network, metadata={"note": "x" * (METADATA_LIMIT - 4)})

@@ -18,6 +18,7 @@ from rapid._member.runtime.services.stop import Stop
 from rapid._member.runtime.services.survey import LOCKS_PREFIX
 from rapid.errors import StateError
 from rapid.overlay.member import NodeId
+from rapid.protocol.lease.offers import select_offers
 from rapid.views.view import View, ViewChange, ViewGap
 lazy from rapid._member.runtime.feed import Feed
 lazy from rapid._member.runtime.member_run import MemberRun
@@ -105,4 +106,14 @@ class ServerStop:
         me = self._services.endpoint
         offers = (context.offer for context in self._run.lease.contexts if context.offer is not None)
         names = (offer.name for offer in offers if offer.name.startswith(LOCKS_PREFIX))
-        return any(set(view.offering("singleton", name).endpoints) <= {me} for name in names)
+        others = [member for member in view.members if member.endpoint != me and not member.sick]
+
+        def can_another_grant(name: str) -> bool:
+            # a member without a vote activates its offer only when no voter's is active
+            return any(
+                offer.active or not member.votes
+                for member in others
+                for offer in select_offers(view.offers.get(member.endpoint, ()), "singleton", name)
+            )
+
+        return not all(map(can_another_grant, names))
