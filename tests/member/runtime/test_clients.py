@@ -186,6 +186,18 @@ async def test_a_client_that_reads_nothing_delays_nobody_and_then_skips_to_the_n
             assert received < 100 * 15_000
 
 
+async def test_streams_that_end_as_they_open_log_no_error(caplog):
+    async with create() as server, grpc.aio.insecure_channel(str(server.endpoint)) as channel:
+        metadata = [introduction.introduce(server.me, "", "", 0, 1)]
+        for _ in range(100):
+            call = channel.stream_stream(FOLLOW_METHOD)(metadata=metadata, timeout=10)
+            await call.done_writing()
+            while await call.read() is not grpc.aio.EOF:
+                pass
+            assert await call.code() is grpc.StatusCode.OK
+    assert not [record for record in caplog.records if record.name.startswith("grpc")]
+
+
 @pytest.mark.parametrize("method", [FOLLOW_METHOD, CALLS_METHOD])
 @pytest.mark.parametrize(
     "text",
