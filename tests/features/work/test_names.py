@@ -49,4 +49,5 @@ async def test_a_middleware_without_a_name_fails_the_start_before_its_member_joi
     # without this message, uvicorn would serve an application whose lifespan has raised
     assert [message["type"] for message in sent] == ["lifespan.startup.failed"]
     assert "pass name='http'" in sent[0]["message"]
+    assert "ShardMiddleware needs a name" in sent[0]["message"]
     assert not created
