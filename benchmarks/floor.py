@@ -10,6 +10,7 @@ import asyncio
 import gc
 import multiprocessing
 import os
+import sys
 import time
 from collections.abc import AsyncIterator, Sequence
 from multiprocessing.queues import Queue
@@ -85,6 +86,8 @@ def _run_process(start: Start, number: int) -> None:
 
 def measure(members: int) -> Result:
     """Return the seconds from the release until the last process has the list."""
+    if sys.platform == "win32":
+        raise SystemExit("this benchmark needs fork()")
     forks, (seed,) = multiprocessing.get_context("fork"), free_addresses(1)
     secret = os.urandom(32).hex().encode()
     start = Start(

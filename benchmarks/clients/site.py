@@ -30,6 +30,8 @@ class Process(subprocess.Popen[str]):
 
     def read_usage(self) -> tuple[float, int]:
         """Return the seconds of CPU time so far, and the bytes of resident memory. Linux only."""
+        if sys.platform != "linux":
+            raise NotImplementedError("it reads /proc")
         fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
         ticks, pages = int(fields[11]) + int(fields[12]), int(fields[21])
         return ticks / os.sysconf("SC_CLK_TCK"), pages * os.sysconf("SC_PAGE_SIZE")

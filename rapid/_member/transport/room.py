@@ -9,6 +9,7 @@ A client that loses its place only becomes slower: it polls for views, and conne
 """
 
 import asyncio
+import sys
 from collections import Counter
 from collections.abc import Callable
 from operator import attrgetter
@@ -120,6 +121,8 @@ def _count_free_descriptors(limit: int, most: int) -> int:
 
     That takes one system call. Listing ``/dev/fd`` would wait for the GIL after each entry.
     """
+    if sys.platform == "win32":
+        raise NotImplementedError("Windows has no poll()")
     poll = select.poll()
     for descriptor in range(max(0, limit - most), limit):
         poll.register(descriptor, select.POLLIN)
