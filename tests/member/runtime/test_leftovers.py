@@ -19,8 +19,8 @@ ANY = "127.0.0.1:0"
 LOCAL = Settings.local()
 
 
-VALUES = ("rapid.protocol.messages", "rapid.protocol.outputs")
-"""The codec remembers some of them, up to a limit."""
+VALUES = ("rapid.protocol.messages", "rapid.protocol.outputs", "rapid.protocol.reasons")
+"""The codec remembers some of them, and the transport why streams have ended. Both have a limit."""
 LOOP = "rapid._member.process.gil."
 """The loop belongs to all members. Its two wake-up sockets change their class at the first starvation."""
 
