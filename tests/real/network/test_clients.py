@@ -62,7 +62,8 @@ def test_the_servers_work_on_through_a_fault_of_their_clients(service, fault):
     wait(lambda: len(service.find("tick", since)) >= 25)
     assert {view["size"] for view in service.find("view", since)} == {3}
     assert not service.find("shard", since)
-    assert max(tick["late"] for tick in service.find("tick", since)) < 1
+    lateness = [round(tick["late"], 3) for tick in service.find("tick", since)]
+    assert max(lateness) < 1, str(lateness)
     clients.send_signal(signal.SIGCONT)
     if fault != "come and go":
         service.expect_current(clients, 20)
