@@ -82,6 +82,7 @@ class Leasing:
                 self._send_all(self._ask(now), now)
             else:
                 own.postpone(now)
+                self._epoch.on_renewal_skipped(now)
         if keeper is not None and now >= keeper.due:
             self._send_all(keeper.wake(now), now)
 

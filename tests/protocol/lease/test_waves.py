@@ -83,3 +83,16 @@ def test_views_that_follow_each_other_at_once_leave_time_for_the_leases(size):
     world.run(6.0)
     assert world.newest.version >= first + 10
     assert owners.interrupted() == []
+
+
+@pytest.mark.parametrize("size", [5, 30])
+def test_a_leaver_whose_lease_still_runs_holds_up_no_view(size):
+    """It renews no lease, so as the first voter it must not wait for a renewal before it proposes."""
+    world = Owners(size, size).world
+    first, *_, eager = world.newest.voters
+    world.leave(first)
+    for step in range(3):
+        version = world.newest.version
+        world.update(eager, metadata={"step": str(step)})
+        assert world.run_until(lambda version=version: world.newest.version > version, 0.5)
+    assert first in world.newest
