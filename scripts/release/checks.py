@@ -29,9 +29,9 @@ CHECKS = {
     "faulty": _worlds("faulty", 100, 1),
     "starts": _worlds("starts", 500, 1),
     "rollouts": _worlds("rollouts", 400, 2),
-    "mutants": Check("make mutants", 13, is_virtual=True),
+    "mutants": Check("make mutants", 20, is_virtual=True),
     "fuzz": Check("make fuzz", 4, is_virtual=True),
-    "cases": Check("make verify-cases", 20),
+    "cases": Check("make verify-cases", 50),
     "rolling": Check('make compat VERIFY=1 OPTIONS="--only rolling"', 5),
     # the soak has the long run of random faults
     "network": Check('make network VERIFY=1 OPTIONS="--seconds 60"', 11),
