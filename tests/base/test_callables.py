@@ -343,6 +343,7 @@ async def test_a_sick_member_recovers_although_its_calls_never_end(network):
     released.set()
 
 
+@pytest.mark.first_case
 @pytest.mark.skipif(not os.path.exists("/proc/self/task"), reason="it needs Linux")
 @pytest.mark.parametrize("imported", ["rapid", "rapid._base.grpc_import"])
 def test_too_few_threads_for_grpc_are_an_error(imported):

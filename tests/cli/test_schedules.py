@@ -3,6 +3,8 @@
 import asyncio
 import json
 
+import pytest
+
 import rapid
 from rapid.cli import main
 from tests.support.ports import free_endpoints
@@ -15,6 +17,7 @@ async def report(tick, token):
     raise AssertionError("it is due on 29 February")
 
 
+@pytest.mark.slow
 async def test_an_operator_lists_resets_and_deletes_a_schedule(capsys, monkeypatch):
     [admin] = free_endpoints(1)
     monkeypatch.setenv("RAPID_ADMIN_TOKEN", "the-token-of-this-test")

@@ -117,6 +117,7 @@ async def test_a_seed_with_another_secret_is_found_and_blamed(status, monkeypatc
         assert "the members' secret" in (await status(odd.endpoint))[1]
 
 
+@pytest.mark.slow
 async def test_each_step_of_a_rotation_can_be_checked_as_the_manual_says(status, monkeypatch, tmp_path):
     old, new = secrets.token_hex(32), secrets.token_hex(32)
 

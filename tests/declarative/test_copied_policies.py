@@ -47,6 +47,7 @@ def test_the_example_has_the_policies() -> None:
     assert len(POLICIES) == 9
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("policy", POLICIES, ids=lambda text: text.split()[2])
 def test_an_example_policy_is_solved_as_by_trying_everything(policy: str) -> None:
     @given(MEMBERS, SHARDS)

@@ -4,6 +4,7 @@ import sqlite3
 from contextlib import closing
 from unittest.mock import patch
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -67,6 +68,7 @@ def check(rows: Tables, policy: str, choices: int) -> None:
 LIMITS = st.sampled_from([search.SMALL, 3])
 
 
+@pytest.mark.slow
 @given(rows=tables(), policy=policies(), choices=LIMITS)
 @settings(suppress_health_check=list(HealthCheck))
 def test_a_plan_is_the_best_of_all_placements(rows: Tables, policy: str, choices: int) -> None:

@@ -63,6 +63,7 @@ def where(db: sqlite3.Connection) -> Answer:
     return {(tenant, part): member for tenant, part, member in rows if member is not None}
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("seed", range(5))
 async def test_a_view_has_the_same_answer_at_any_time_until_it_is_forgotten(
     db: sqlite3.Connection, placement: Placement, placed: Placed[tuple[str, str]], seed: int

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from time import monotonic
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from ortools.sat.python import cp_model_helper as sat
@@ -81,6 +82,7 @@ def check(policy: str, states: Sequence[Tables]) -> None:
 STATES = st.lists(tables(), min_size=5, max_size=5)
 
 
+@pytest.mark.slow
 @given(policy=policies(), states=STATES)
 @settings(suppress_health_check=list(HealthCheck))
 def test_the_program_allows_what_the_policy_does(policy: str, states: list[Tables]) -> None:

@@ -159,6 +159,7 @@ async def cancel_in_each_way(client, begin):
         await expect_cancellation(calls, tasks)
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("wait", [None, True])
 async def test_answers_errors_deadlines_and_cancellations(client, wait):

@@ -115,6 +115,7 @@ async def read_view(server):
     return (await get(server, "/view")).json()
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("create_lifespan", [use_lifespan, write_lifespan])
 @pytest.mark.parametrize(("count", "stopping"), [(2, 1), (3, 1), (3, 2), (5, 4)])
 @rapid.testing.virtual
@@ -130,6 +131,7 @@ async def test_the_kill_costs_neither_state_nor_the_quorum(network, count, stopp
     assert after["voters"] == sorted(str(server.endpoint) for server in servers[stopping:])
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("stopping", [1, 3])
 @rapid.testing.virtual
 async def test_requests_without_a_shard_finish_and_can_lock(network, stopping):
@@ -141,6 +143,7 @@ async def test_requests_without_a_shard_finish_and_can_lock(network, stopping):
     assert network.now - began < 28
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("durable", [False, True])
 @pytest.mark.parametrize("stopping", [1, 2])
 @pytest.mark.parametrize("create_lifespan", [use_lifespan, write_lifespan])
@@ -199,6 +202,7 @@ async def test_a_slow_upload_is_forwarded_after_the_hand_off(network):
         counts.check(response)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("stopping", [1, 3])
 @rapid.testing.virtual
 async def test_keyed_requests_of_three_seconds_finish(network, stopping):

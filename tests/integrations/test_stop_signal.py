@@ -37,6 +37,7 @@ async def test_the_lifespan_notes_sigterm_and_keeps_the_servers_handler():
         signal.signal(signal.SIGTERM, before)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 async def test_a_member_under_uvicorn_hands_off_without_the_librarys_lifespan(number):
     server, working, saved = (

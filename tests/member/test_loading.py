@@ -99,6 +99,7 @@ def test_an_agent_loads_the_admin_endpoint_only_on_request() -> None:
     assert loaded(AGENT, (*(name for name in UNUSED if name not in OF_THE_AGENT), *ADMIN)) == []
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("use", "module"),
     [

@@ -135,6 +135,7 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, found, first):
     raise AssertionError(f"{mutant.__name__} survived {BUDGET} worlds")
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("mutant", "case", "arguments"),
     [

@@ -23,6 +23,7 @@ def starved(size, voters, load, connections=None):
     return world, members
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("silent", [False, pytest.param(True, marks=SLOW)], ids=["killed", "frozen"])
 @pytest.mark.parametrize("voters", [100, 5])
 def test_a_tenth_goes_in_one_view_while_the_first_connections_open(voters, silent):
@@ -38,6 +39,7 @@ def test_a_tenth_goes_in_one_view_while_the_first_connections_open(voters, silen
     ]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("seed", [5, 13, 22])
 def test_the_gossip_of_a_small_cluster_does_not_crowd_out_the_removal_of_a_silent_host(seed):
     figures = STORIES["silent/starved/10"](seed)

@@ -75,6 +75,17 @@ def mark_combinations(items):
             cases[name].add_marker("slow" if name in each_pair else "verify")
 
 
+def mark_further_cases(items):
+    """Apply ``first_case``: of the cases that a merge would run, all but the first go to the night."""
+    seen = set()
+    for item in items:
+        markers, test = {mark.name for mark in item.iter_markers()}, item.nodeid.partition("[")[0]
+        if "first_case" in markers and markers.isdisjoint(("slow", "verify")):
+            if test in seen:
+                item.add_marker("slow")
+            seen.add(test)
+
+
 def _list_values(item, *without):
     return {name: repr(value) for name, value in item.callspec.params.items() if not name.endswith(without)}
 
@@ -121,6 +132,7 @@ def pytest_ignore_collect(collection_path, config):
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config, items):
     mark_combinations(items)
+    mark_further_cases(items)
     yield  # pytest selects by marker and keyword
     if chosen := config.getoption("part"):
         config.hook.pytest_deselected(items=[item for item in items if part_of(item) not in chosen])

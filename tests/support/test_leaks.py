@@ -36,6 +36,7 @@ def test_later(shared):
 """
 
 
+@pytest.mark.slow
 def test_a_later_test_meets_no_member_of_a_failed_one(tmp_path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     (tmp_path / "test_leaky.py").write_text(TESTS)

@@ -40,6 +40,20 @@ def test_parameters_are_marked_by_value_name_or_id():
         slow_except(values, "gone")
 
 
+def test_a_merge_runs_the_first_case_that_no_other_marker_moves():
+    def create_item(case, *names):
+        marks = [SimpleNamespace(name=name) for name in names]
+        return SimpleNamespace(
+            nodeid=case, iter_markers=lambda: marks, add_marker=lambda _: moved.append(case)
+        )
+
+    moved, first = [], "first_case"
+    cases = [("a[1]", first, "verify"), ("a[2]", first, "slow"), ("a[3]", first), ("a[4]", first)]
+    cases += [("b[1]", first), ("c[1]",), ("c[2]",)]
+    parts.mark_further_cases([create_item(*case) for case in cases])
+    assert moved == ["a[4]"]
+
+
 @pytest.mark.slow
 def test_the_parts_together_run_each_test_once():
     def collect(*options):

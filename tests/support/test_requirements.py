@@ -31,6 +31,7 @@ pytest.main(["-rsf", "-c", "/dev/null", *sys.argv[3:], "--rootdir", sys.argv[1],
 """
 
 
+@pytest.mark.slow
 def test_only_the_known_absences_skip(tmp_path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     for name, text in FILES.items():
@@ -42,6 +43,7 @@ def test_only_the_known_absences_skip(tmp_path, monkeypatch: pytest.MonkeyPatch)
     assert "::test_other" in output
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("ci", "summary"), [("", "4 skipped"), ("true", "1 failed, 1 skipped, 2 errors")])
 def test_a_missing_dependency_fails_in_ci(tmp_path, monkeypatch, ci, summary):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")

@@ -10,6 +10,7 @@ from rapid.testing import virtual
 from .test_random_faults import damp
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("action", ["always", "error"])
 @virtual
 async def test_an_extended_wait_names_both_times_at_the_line_of_the_test(network, action):

@@ -165,6 +165,7 @@ async def test_members_restart_although_the_founder_stays_down(network) -> None:
     await network.until(lambda: b.view.size == c.view.size == d.view.size == 3)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("way", ["app", "launch"])
 @virtual
 async def test_a_stop_hands_the_state_off_and_leaves(network, way) -> None:

@@ -37,6 +37,7 @@ def test_faults_of_all_kinds_overlap_repeat_and_end() -> None:
     assert VirtualNetwork(seed=1).run(lambda network: main(network, faults=struck)) == (struck, digest)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("keep_quorum", [pytest.param(True, marks=SLOW), False])
 @virtual(seeds=2)
 async def test_a_majority_stays_ready_only_if_the_quorum_is_kept(network, keep_quorum) -> None:

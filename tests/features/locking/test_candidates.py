@@ -18,6 +18,7 @@ async def add_jobs(network, stage, count):
     return jobs
 
 
+@pytest.mark.first_case
 @virtual(seeds=3)
 async def test_no_view_elects_a_member_without_a_vote_beside_a_voter(network):
     stage = Stage(network)
@@ -34,6 +35,7 @@ async def test_no_view_elects_a_member_without_a_vote_beside_a_voter(network):
     stage.check()
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("cause", ["exit", "crash", "sickness", "no vote"])
 @virtual(seeds=2)
 async def test_members_without_a_vote_stand_in_and_give_way_again(network, cause):

@@ -26,6 +26,7 @@ def deaf(monkeypatch):
     return members
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("options", [{}, {"votes": False}, {"durable": True}], ids=str)
 @virtual
 async def test_a_member_that_never_entered_the_block_is_not_waited_for(network, deaf, options):

@@ -521,6 +521,7 @@ def test_the_rule_holds(rule, monkeypatch):
     tell(*RULES[rule][:2], monkeypatch)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("rule", RULES)
 def test_a_bug_in_the_rule_is_found(rule, monkeypatch):
     story, lease, symptom, plant_bug = RULES[rule]

@@ -7,6 +7,7 @@ from tests.features.locking.worlds import run_seed
 from tests.support.markers import slow_for
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("seed", slow_for(range(8), 3, 5, 6, 7))
 def test_a_random_world_keeps_the_promises(seed):
     _, failure, counts, _ = run_seed(seed)

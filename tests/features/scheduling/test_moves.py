@@ -73,6 +73,7 @@ async def test_the_job_goes_on_when_the_schedule_moves_back(network):
     await export.expect("finished", export.runs[0][1] + LONG + 5)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("has_moved", [False, True])
 @pytest.mark.parametrize("fault", ["leave", "stop", "partition", "sickness"])
 @virtual
@@ -98,6 +99,7 @@ async def test_an_owner_that_ends_or_is_sick_does_not_keep_the_schedule(network,
     assert fault not in ("leave", "stop") or export.ends[0][1] >= began + 10
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("directions", ["to the new owner", "to the old owner", "both"])
 @virtual
 async def test_a_schedule_moves_between_owners_that_cannot_reach_each_other(network, directions):

@@ -173,6 +173,7 @@ async def test_a_member_brings_the_record_into_a_new_cluster(network):
     assert count(members, "ticks_missed") >= runs.skipped > 0
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("absence", ["suspension", "partition", "restart"])
 @virtual
 async def test_a_cluster_without_a_rival_catches_up_after_an_absence(network, absence):
@@ -195,6 +196,7 @@ async def test_a_cluster_without_a_rival_catches_up_after_an_absence(network, ab
     runs.assert_complete()
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "case",
     [test_the_cluster_that_wins_repeats_no_tick_of_the_other, test_a_forced_cluster_does_not_catch_up],
@@ -266,6 +268,7 @@ async def test_deleting_a_record_frees_its_place(network, monkeypatch):
     kept.assert_complete()
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("action", ["reset_schedule", "delete_schedule"])
 @virtual
 async def test_a_running_schedule_goes_on_after_an_operator_has_changed_its_record(network, action):

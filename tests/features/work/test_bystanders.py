@@ -182,6 +182,7 @@ def test_a_task_of_a_group_takes_no_step_without_a_lease(body, kind, fault, eage
     assert not stats.get("exclusive_stray_tasks")
 
 
+@pytest.mark.slow
 def test_a_task_that_is_only_awaited_with_wait_goes_on_only_on_request():
     def body(work):
         return asyncio.wait([asyncio.create_task(swallows_none(work))])
@@ -192,6 +193,7 @@ def test_a_task_that_is_only_awaited_with_wait_goes_on_only_on_request():
     assert stats["exclusive_stray_tasks"] == 1
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("fault", ["suspend", "partition"])
 @pytest.mark.parametrize("kind", SPARING)

@@ -90,6 +90,7 @@ async def test_the_lease_inside_a_handler_belongs_to_its_own_cluster(lab):
     assert await single.call(b"", timeout=30) == bytes([True, True, False])
 
 
+@pytest.mark.slow
 def test_a_blocking_singleton_takes_calls_and_hands_off_its_state():
     def block(cluster):
         state = []

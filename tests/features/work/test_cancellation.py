@@ -214,6 +214,7 @@ SWALLOWING = [
 ]
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("eager", EAGER)
 @pytest.mark.parametrize("fault", ["suspend", "partition"])
@@ -225,12 +226,14 @@ def test_a_swallowed_cancellation_is_repeated(body, kind, fault, eager):
     assert len(scene.late) <= (fault == "suspend")
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_step_after_a_swallowed_cancellation_is_one_overrun(kind):
     scene, stats, _ = play(kind, swallows_once)
     assert (len(scene.late), stats["exclusive_overruns"]) == (1, 1)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("fault", ["suspend", "partition"])
 @pytest.mark.parametrize("kind", [as_shard, as_tick, as_lock])
 def test_a_retry_loop_that_pauses_in_its_handler_ends(kind, fault):
@@ -247,6 +250,7 @@ def test_a_retry_loop_that_pauses_in_its_handler_ends(kind, fault):
     assert stats["exclusive_overruns"] == 1
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_clean_up_completes_after_one_swallowed_cancellation(kind):
     closed = []
@@ -260,6 +264,7 @@ def test_a_clean_up_completes_after_one_swallowed_cancellation(kind):
     assert closed == [True]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("kind", KINDS)
 def test_without_the_repetition_the_work_would_go_on(kind, monkeypatch):
     monkeypatch.setattr(Watch, "is_cleaning_up", property(lambda watch: watch.has_heard))
@@ -267,6 +272,7 @@ def test_without_the_repetition_the_work_would_go_on(kind, monkeypatch):
     assert len(scene.late) > 10
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("kind", KINDS[:-1])
 def test_work_that_stops_at_its_cancellation_is_no_overrun(kind):
     scene, stats, _ = play(kind, swallows_none)
@@ -504,6 +510,7 @@ async def waits_in_a_group_of_anyio(work):
         group.start_soon(forever)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("kind", [as_shard, as_tick])
 @pytest.mark.parametrize(
     "body", [waits_in_a_group, waits_in_nested_groups, waits_in_a_group_on_a_stack, waits_in_a_group_of_anyio]
@@ -513,6 +520,7 @@ def test_a_group_that_ends_its_tasks_at_once_is_no_overrun(body, kind):
     assert not stats.get("exclusive_overruns")
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("kind", SPARING)
 def test_a_clean_up_may_wait_for_a_shielded_task_as_the_manual_does_for_a_thread(kind):
     closed = []
@@ -651,6 +659,7 @@ STARTERS = [
 ]
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("eager", EAGER)
 @pytest.mark.parametrize("fault", ["suspend", "partition"])
@@ -662,6 +671,7 @@ def test_cancel_tasks_ends_every_task(body, kind, fault, eager):
     assert not stats.get("exclusive_stray_tasks")
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("eager", EAGER)
 @pytest.mark.parametrize("fault", ["suspend", "partition"])
@@ -766,6 +776,7 @@ async def by_the_constructor(start):
     await forever()
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("starter", [from_a_server, from_a_thread, from_a_plain_thread, by_the_constructor])
 async def test_cancel_tasks_ends_the_tasks_of_sockets_and_threads(starter):
     events = []
@@ -837,6 +848,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_a_holder_that_never_ends_is_counted_and_printed_without_logging():
     ran = run_python("-c", HOLDS_FOR_EVER)
     assert ran.stdout.split() == ["1"]

@@ -55,6 +55,7 @@ async def test_a_singleton_never_runs_twice_in_a_partition(network):
     assert set(starts) == {0}
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("exclusive", [False, True])
 @virtual(seeds=3)
 async def test_a_singleton_runs_on_a_member_that_has_entered_it(network, exclusive):
@@ -117,6 +118,7 @@ async def in_gather():
     await asyncio.gather(forever(), forever())
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("fault", ["suspend", "partition"])
 @pytest.mark.parametrize("structure", [in_nested_groups, in_an_anyio_group, in_gather])
 def test_tasks_that_the_work_ends_itself_cause_no_warning(structure, fault):

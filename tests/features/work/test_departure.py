@@ -2,6 +2,8 @@
 
 import signal
 
+import pytest
+
 from rapid import blocking, discovery
 from tests.support.processes import run_python
 
@@ -23,6 +25,7 @@ with blocking.Cluster("127.0.0.1:0", seeds=discovery.directory(sys.argv[1]), clu
 """
 
 
+@pytest.mark.slow
 def test_work_that_ends_with_its_process_raises_no_alarm(tmp_path):
     with blocking.Cluster("127.0.0.1:0", seeds=discovery.directory(tmp_path), cluster_name="shop"):
         ran = run_python("-c", WORKER, str(tmp_path), check=False)

@@ -180,6 +180,7 @@ def wrapping_factory(loop, coro, **options):
     return asyncio.eager_task_factory(loop, coro, **options)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "factory",
     [

@@ -62,6 +62,7 @@ def test_a_look_that_holds_no_lease_back_is_found(monkeypatch):
     assert max(count_holders(seed) for seed in range(3)) == 2
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("is_planted", [False, True])
 def test_scouts_search_for_the_work_of_other_members(is_planted, monkeypatch):
     monkeypatch.setattr(search, "SCOUTS", 1)

@@ -190,6 +190,7 @@ async def test_a_task_that_aborts_the_query_of_a_cancelled_task_finishes(network
     assert closed == [True]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "run", [asyncio.run, lambda main: import_module("uvloop").run(main)], ids=["asyncio", "uvloop"]
 )

@@ -29,6 +29,7 @@ def wait(awaitable):
     return sqlalchemy.util.await_only(awaitable)
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("eager", EAGER)
 @pytest.mark.parametrize("cancel_tasks", [False, True])
@@ -57,6 +58,7 @@ def test_a_clean_up_in_a_greenlet_completes_and_so_does_the_jobs_own(kind, fault
     assert not stats.get("exclusive_stray_tasks")
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("keeps_the_error", [False, True])
 @pytest.mark.parametrize("kind", [as_singleton, as_lock])
 def test_a_greenlet_that_swallows_its_cancellation_is_cancelled_again(kind, keeps_the_error):
@@ -109,6 +111,7 @@ async def disturb(kind, body, has_begun, fault, check, **options):
             await asyncio.wait([block])
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("run", LOOPS)
 @pytest.mark.parametrize("kind", [as_singleton, as_lock])
@@ -148,6 +151,7 @@ def test_a_jobs_finally_completes_after_an_interrupted_query(fault, kind, run, t
     assert closed == [0]
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("run", LOOPS)
 @pytest.mark.parametrize("cancel_tasks", [False, True])

@@ -86,6 +86,7 @@ async def use_first_in_work(use, kind=as_singleton):
     return results[0]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("kind", [as_singleton, as_lock])
 async def test_pymongo_reconnects(stack, kind):
     port, drop = await serve(stack, answer_as_mongodb)
@@ -97,6 +98,7 @@ async def test_pymongo_reconnects(stack, kind):
     assert (await client.admin.command("ping"))["ok"]
 
 
+@pytest.mark.slow
 async def test_nats_gets_replies_but_the_subscriptions_of_the_work_end(stack):
     port, _ = await serve(stack, answer_as_nats)
     client = await stack.enter_async_context(await nats.connect(f"nats://127.0.0.1:{port}"))

@@ -36,6 +36,7 @@ def bank(network, cluster):
     return block
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("depth", [1, 3])
 @pytest.mark.parametrize("event", ["end", "join", "end two"])
 @virtual

@@ -120,6 +120,7 @@ async def test_a_founder_leads_in_every_view_while_a_crowd_joins(network):
     assert leaders == {founder.me}
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("way", ["eviction", "seat", "restart from a state file"])
 @virtual
 async def test_a_leader_that_returns_is_the_youngest(network, way):
@@ -266,6 +267,7 @@ RULES = {
 }
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("change", CHANGES | RULES)
 @virtual(seeds=2)
 async def test_a_rollout_of_other_arguments_has_one_owner_and_keeps_the_state(network, change):
@@ -296,6 +298,7 @@ def only_workers(options):
     return options | {"ring": lambda view: ring(replace(view, members=view.ring(role="worker").members))}
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "change",
     [
@@ -388,6 +391,7 @@ async def test_work_follows_updates_of_the_metadata_with_its_state(network):
     assert DIFFERING not in [one.event for one in network.events]
 
 
+@pytest.mark.first_case
 @virtual(seeds=5)
 async def test_a_member_cut_off_before_it_corrects_its_share_is_no_rollout(network):
     relay = Relay()

@@ -37,6 +37,7 @@ async def start(network, count=3, **options):
     return owner, caller, others
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("accept", ["*/*", "text/event-stream"])
 @pytest.mark.parametrize(("fault", "count"), [("cut", 5), ("drop", 3), ("reject", 3)])
 @rapid.testing.virtual
@@ -55,6 +56,7 @@ async def test_a_request_over_a_blocked_link_fails_within_ten_seconds(network, f
     assert (await get(others[0])).json() == str(owner.endpoint)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("silent", "accept"), [(False, "*/*"), (True, "*/*"), (False, "text/event-stream")])
 @rapid.testing.virtual
 async def test_a_request_waits_for_a_slow_failover(network, silent, accept):

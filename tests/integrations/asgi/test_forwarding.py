@@ -417,6 +417,7 @@ def test_an_unknown_converter_is_refused():
         ShardMiddleware(FastAPI(), name="http", key="/u/{id:path}")
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("stream", [None, accepts_events])
 @virtual
 async def test_a_late_or_untyped_stream_needs_its_option_and_the_log_says_so(network, stream, caplog):

@@ -92,6 +92,7 @@ def test_middleware_between_two_sets_of_shards_fails_the_start():
         pass
 
 
+@pytest.mark.slow
 def test_an_endpoint_sees_earlier_middleware_and_cors_may_come_later():
     with TestClient(create_app(Middleware(CORSMiddleware, ["*"]), SHARDS, *LAYERS.values())) as client:
         response = client.get("/keys/a", headers={"Origin": "https://shop.example"})

@@ -73,6 +73,7 @@ def mount(replica):
     replica.app.mount("", inner.app)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("routes", [add_routes, mount])
 @pytest.mark.parametrize("traces", ["sampled", "dropped", "off"])
 @virtual

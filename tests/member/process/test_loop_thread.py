@@ -140,6 +140,7 @@ def test_a_thread_that_is_lost_ends_every_wait_and_a_later_start_works() -> None
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 def test_a_child_that_ends_does_not_end_the_loop_of_its_parent() -> None:
     """Both wait with the same epoll: what the child closed would be unregistered for the parent, too."""
     program = (

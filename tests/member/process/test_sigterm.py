@@ -312,6 +312,7 @@ def test_a_member_with_exclusive_work_leaves():
         assert removal(changes).left
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("how", "is_durable"),
     [("state", False), ("state on threads", False), pytest.param("state", True, marks=pytest.mark.slow)],

@@ -41,6 +41,7 @@ async def until_all_agree(clusters: Sequence[Cluster]) -> None:
     )
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "listens",
     [

@@ -53,6 +53,7 @@ async def test_the_next_call_waits_for_the_result_however_long_it_takes(network,
     assert len(find_warnings(network, "delays all later calls")) == warnings
 
 
+@pytest.mark.first_case
 @awaited
 @virtual
 async def test_a_slow_watcher_sees_each_view_of_a_rollout(network, wrap):

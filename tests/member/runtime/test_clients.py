@@ -91,6 +91,7 @@ async def test_a_view_larger_than_a_frame_arrives_whole():
         await until(lambda: early.view == late.view == server.view)
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 async def test_clients_give_back_the_descriptors_that_the_application_takes(monkeypatch):
     limit = max(map(int, os.listdir("/dev/fd"))) + 150
@@ -169,6 +170,7 @@ async def test_each_address_of_a_seed_is_tried_although_the_first_one_answers(tm
                 assert client.view == server.view
 
 
+@pytest.mark.slow
 async def test_a_client_that_reads_nothing_delays_nobody_and_then_skips_to_the_newest_view():
     async with create() as server, create(server) as client:
         small_window = [("grpc.http2.bdp_probe", 0)]
@@ -230,6 +232,7 @@ async def test_a_client_finds_its_servers_in_a_directory_without_registering(tmp
             assert set(tmp_path.iterdir()) == files
 
 
+@pytest.mark.slow
 def test_a_blocking_client_follows_and_calls():
     blocking, joined = rapid.blocking, []
     with (
@@ -268,6 +271,7 @@ with rapid.blocking.Cluster("127.0.0.1:0", seeds=sys.argv[-1:], client=True):
 """
 
 
+@pytest.mark.first_case
 @pytest.mark.linux
 @pytest.mark.parametrize(
     ("program", "status"),

@@ -54,6 +54,7 @@ async def joins_and_leaves(cluster: Cluster, times: int = 2) -> None:
             pass
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "raises",
     [*map(raising, ERRORS), *map(raising_later, ERRORS), awaits_what_was_cancelled],

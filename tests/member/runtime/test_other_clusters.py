@@ -146,6 +146,7 @@ async def test_who_names_the_right_cluster_is_let_in() -> None:
         await until_all_agree([a, b])
 
 
+@pytest.mark.slow
 async def test_an_address_that_passes_to_another_service_is_removed_and_no_way_in() -> None:
     """Also where there are no names: the new owner of the address has seeds of its own, which are not up."""
     for name in ("cache", ""):

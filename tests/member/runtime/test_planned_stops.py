@@ -16,6 +16,7 @@ DELAYED, FAILED = "the leave takes longer", "the departure was not agreed on in 
 URGENT = WAYS[2:]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("way", "extra"), list(zip(WAYS, EXTRAS, strict=True)))
 def test_one_of_three_stops_just_after_another_has_failed(tmp_path, way, extra):
     check(tmp_path, 1, (3, 1, 1), True, way, 0.2, extra)
@@ -61,6 +62,7 @@ def stop_one(way, settings=None, *, has_failure=False, **work):
     return VirtualNetwork(seed=1).run(main)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("way", "drain", "settings"),
     [
@@ -105,6 +107,7 @@ def test_a_clean_up_beyond_the_timeout_of_the_application_prevents_the_leave():
     assert "exclusive work has not ended in time, so this member could not leave" in log
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("way", URGENT)
 def test_a_needed_voter_stays_and_says_why(way):
     seconds, has_left, log = stop_one(way, has_failure=True, works=False)
@@ -113,6 +116,7 @@ def test_a_needed_voter_stays_and_says_why(way):
     assert (log.count(DELAYED), log.count(FAILED)) == (1, 0)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("way", "name"), [*product(URGENT, ["exit_timeout"]), *product(["return", "exit"], ["leave_timeout"])]
 )

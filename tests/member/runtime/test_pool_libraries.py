@@ -153,6 +153,7 @@ async def test_requests_finish_through_an_update_and_a_leave(pair, connect, send
         assert await collect_errors(requests) == 2 * REQUESTS * [None]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("connect", "send", "error"),
     [

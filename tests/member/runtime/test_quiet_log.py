@@ -63,6 +63,7 @@ class Service:
         return [entry for entry in self.network.events if entry.level >= logging.WARNING]
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("works", [False, True])
 @pytest.mark.parametrize("options", slow_for(OPTIONS, "directory"))
@@ -77,6 +78,7 @@ async def test_starts_restarts_and_stops_log_no_warning(network, tmp_path, optio
     assert not await service.stop()
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("works", [False, True])
 @pytest.mark.parametrize("pause", [0.2, 3])

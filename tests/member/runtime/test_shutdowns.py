@@ -180,6 +180,7 @@ def list_cases():
             yield pytest.param(way, enter, marks=pytest.mark.slow)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("way", "enter"), list(list_cases()))
 def test_a_shutdown_leaves_and_ends(survivor, logs, way, enter):
     cluster = rapid.Cluster("127.0.0.1:0", seeds=[survivor.endpoint], settings=SETTINGS)

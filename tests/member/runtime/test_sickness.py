@@ -177,6 +177,7 @@ async def test_updates_neither_drop_nor_keep_the_mark(network):
     assert member.me.metadata == {"zone": "a"}
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("passes_later", [False, True])
 @pytest.mark.parametrize("passes", [False, True])
 @virtual

@@ -110,6 +110,7 @@ def virtual(main):
     VirtualNetwork(seed=1).run(main)
 
 
+@pytest.mark.first_case
 @leases
 @pytest.mark.parametrize("nest", ["m", "s", "sm", "ms", "smmmmm", "msmsms"])
 def test_long_polls_cost_neither_the_hand_off_nor_the_calls_of_three_seconds(nest, lease):
@@ -175,6 +176,7 @@ def test_nobody_waits_for_a_caller_that_is_out_of_the_view(nest):
     virtual(main)
 
 
+@pytest.mark.first_case
 @leases
 def test_the_budget_cuts_neither_drain_nor_save(lease):
     async def main(network):
@@ -200,6 +202,7 @@ def test_calls_still_finish_after_a_drain_has_outlasted_the_budget():
     virtual(main)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("nest", "options"),
     [("s", {"options": {"handoff_timeout": 17}}), ("sm", {"settings": Settings(stop_timeout=24)})],
@@ -456,6 +459,7 @@ def test_the_budget_begins_when_the_server_receives_sigterm():
     virtual(main)
 
 
+@pytest.mark.first_case
 @leases
 def test_sigterm_without_a_handler_finishes_calls_and_hands_off(lease):
     async def main(network):

@@ -79,6 +79,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 def test_the_address_that_routes_to_the_seeds_is_advertised():
     namespace = unshare("-n", "sh", "-ec")
     try:

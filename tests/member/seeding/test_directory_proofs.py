@@ -115,6 +115,7 @@ def test_the_next_owner_starts_at_once_after_a_kill(tmp_path, kind, seed):
     tell(story, tmp_path, kind, seed)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("seed", range(5))
 def test_members_that_start_together_have_one_worker_at_once(tmp_path, seed):
     async def story(shop):
@@ -257,6 +258,7 @@ def test_the_rule_holds(tmp_path, rule, kind):
     tell_to_the_end(RULES[rule][0], tmp_path, kind)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("rule", RULES)
 def test_a_bug_in_the_rule_is_found(tmp_path, rule, monkeypatch):
     story, *bug = RULES[rule]

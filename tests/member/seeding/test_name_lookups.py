@@ -122,6 +122,7 @@ async def test_a_seed_that_answers_as_a_member_under_another_address_is_no_missi
     assert await count_lookups(zone, 120) <= 120 / 10
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("fixed", "named"), [(0, 3), (3, 1), (3, 4)])
 @virtual
 async def test_an_idle_cluster_absorbs_one_founded_at_a_new_address_of_its_name(network, zone, fixed, named):

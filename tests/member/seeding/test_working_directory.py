@@ -53,6 +53,7 @@ async def test_certificates_are_those_of_the_directory_at_the_start(home, tmp_pa
         assert await count_members(seeds=[member.endpoint], tls=tls) == 2
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("folder", ["home", "."])
 @pytest.mark.parametrize("kind", PROVIDERS)
 async def test_seeds_that_appear_later_are_read(home, tmp_path, monkeypatch, kind, folder):

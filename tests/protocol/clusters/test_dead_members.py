@@ -8,6 +8,7 @@ from tests.support.markers import SLOW
 from tests.virtual.availability.grid import STORIES
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("cell", "seconds"),
     [

@@ -13,6 +13,7 @@ OVERLOOKED = 45, 162, 241, 259, 263, 269
 """Seeds at which a member of four does not observe one in the other half."""
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("size", "seeds"),
     [

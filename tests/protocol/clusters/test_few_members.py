@@ -18,6 +18,7 @@ def seconds_to_agree(size: int, seed: int, silent: bool) -> float:
     return took
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("silent", [False, True])
 def test_few_members_agree_on_a_crash_as_fast_as_many(silent: bool) -> None:
     """The fast round cannot win, so nobody waits for it: detection takes all the time there is."""

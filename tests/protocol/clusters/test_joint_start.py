@@ -48,6 +48,7 @@ def time_one_seed(size):
     return time_start(world, size)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("size", [5, 10, 20, *(pytest.param(size, marks=SLOW) for size in (15, 30, 50))])
 @pytest.mark.parametrize(("seeds", "expected"), [(3, 2), (3, 1), (7, 3), (ALL, 3), (ALL, 1)])
 def test_a_start_takes_one_view_and_little_longer_than_with_a_running_seed(size, seeds, expected):

@@ -123,6 +123,7 @@ def test_a_snapshot_ends_the_steps_of_an_earlier_cut():
     assert node.configuration is later
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("seed", slow_for(range(6), 0, 3, 4))
 def test_random_worlds_pass_when_every_cut_takes_steps(seed, monkeypatch):
     advance, pauses = Applier.advance, []

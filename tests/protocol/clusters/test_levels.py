@@ -62,6 +62,7 @@ def test_a_node_id_has_the_level_of_its_process(level):
     assert node_id.successor(rng) != node_id
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("level", [1, 8])
 @pytest.mark.parametrize("others", [0, 40], ids=["alone", "in a crowd"])
 def test_an_older_joiner_is_refused_with_advice(level, others):

@@ -53,6 +53,7 @@ def count_early_probes(world):
     return sum(map(bool, probes))  # a sponsor's probes have no number
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("slowness", [1, 2, 4])
 def test_the_crowd_enters_in_one_view_in_a_time_proportional_to_the_work(slowness):
     world = start_crowd(slowness)
@@ -60,6 +61,7 @@ def test_the_crowd_enters_in_one_view_in_a_time_proportional_to_the_work(slownes
     assert (list_sizes(world), world.counts["JoinFailed"]) == ([1, SIZE], 0)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("seeds", "size", "seed"), [(5, 120, 1), (3, 150, 3)])
 def test_seeds_that_start_with_the_crowd_admit_it_in_at_most_two_views(seeds, size, seed):
     world = World(seed, processors=crowd_core(1), trace_limit=0)
@@ -87,6 +89,7 @@ def test_first_probes_that_wait_for_a_second_overtake_the_view():
         assert count_early_probes(start_crowd(4)) > 30
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("slowness", "delay"), [(0.5, 3.0), (1, 0.0), pytest.param(2, 3.0, marks=SLOW)])
 def test_stragglers_get_in_while_the_others_connect(slowness, delay):
     world = start_crowd(slowness, stragglers=9)
@@ -137,6 +140,7 @@ def test_one_stalled_joiner_does_not_hold_up_a_stream_on_idle_machines():
     assert set(crowd) <= set(world.newest.endpoints)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("deaths", [0, 1, 5])
 def test_one_stall_of_the_seed_does_not_hold_up_a_stream_on_idle_machines(deaths):
     world = World(1, trace_limit=0)

@@ -80,6 +80,7 @@ def count_views_of_two_kills(size, apart, seed=0):
     return version(world) - before
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("size", "apart", "missed"),
     [(5, 0.0, 0), (5, 0.05, 0), pytest.param(7, 0.0, 0, marks=SLOW), pytest.param(7, 0.05, 5, marks=SLOW)],

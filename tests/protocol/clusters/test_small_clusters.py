@@ -56,6 +56,7 @@ def is_anyone_evicted(seed, size, voters, parts, *, tcp=True):
     return bool(world.stats()["Evicted"])
 
 
+@pytest.mark.first_case
 @each_seed(6)
 @pytest.mark.parametrize(
     ("size", "voters", "parts", "tcp"),

@@ -314,6 +314,7 @@ def lose_most(world, victims):
     world.link(victims, ANY, Link(loss=0.8, tcp=True))
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("fault", [flip_flop, lose_most])
 @pytest.mark.parametrize(
     ("size", "faulty", "seconds"),

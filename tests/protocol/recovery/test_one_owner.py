@@ -347,6 +347,7 @@ def test_a_named_member_whose_address_has_gone_to_another_service_does_not_lead_
     assert world.view_of(members[2]).cluster_id != world.view_of(others[0]).cluster_id
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("second", range(1, 5))
 def test_two_clusters_stay_in_touch_when_the_seed_dies_with_any_other_member(second):
     service = split(0, 8, 5)
@@ -355,6 +356,7 @@ def test_two_clusters_stay_in_touch_when_the_seed_dies_with_any_other_member(sec
     assert service.world.run_until(service.works, 20.0)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("size", "restarted"), [(8, 5), (9, 4)])
 def test_two_clusters_stay_in_touch_without_their_seed_while_each_member_pauses_in_turn(size, restarted):
     service = split(0, size, restarted)

@@ -69,6 +69,7 @@ def workers(tmp_path):
     assert len(terms) == len(set(terms)), "two terms of the work were interleaved"
 
 
+@pytest.mark.slow
 async def test_one_of_two_goes_on_alone(workers):
     workers.start(), workers.start()
     (await workers.until_working(2)).kill()

@@ -71,6 +71,7 @@ async def idle(*_):
     await asyncio.Event().wait()
 
 
+@pytest.mark.slow
 async def test_a_sick_member_is_named_as_by_rapid_status_and_marked_on_other_pages(fleet):
     well, well_url = await start(fleet, *LAN)
     check = ("--self-check", f"http://127.0.0.1:{free_port()}/", "--self-check-interval", "0.5")
@@ -132,6 +133,7 @@ async def test_a_stopped_voter_is_missed_but_has_not_crashed(fleet, tmp_path):
         await expect(page.locator("#state")).to_have_text(re.compile("No majority|Quorum lost"))
 
 
+@pytest.mark.slow
 async def test_a_frozen_or_killed_agent_is_not_shown_as_current(fleet):
     agent, url = await start(fleet, *LAN)
     async with opened(url) as page:
@@ -171,6 +173,7 @@ async def test_after_a_lost_quorum_the_history_says_who_crashed_and_who_moved(fl
         await contains(page, "#why caption", "Removed as failed")
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("role", [{"votes": False}, {"client": True}], ids=["worker", "client"])
 async def test_a_process_that_does_not_vote_shows_all_reports_and_a_lost_majority(role):
     patient = rapid.Settings(quorum_timeout=600)
@@ -211,6 +214,7 @@ async def test_a_server_counts_its_clients_which_say_when_they_have_no_view(flee
         await expect(page.locator("#in-flight")).to_be_hidden()
 
 
+@pytest.mark.slow
 async def test_a_failure_from_before_the_page_stays_until_the_address_leaves():
     async with AsyncExitStack() as stack:
         first = await join(stack)

@@ -33,6 +33,7 @@ int fdatasync(int descriptor) { return fsync(descriptor); }
 """
 
 
+@pytest.mark.slow
 async def test_a_delayed_fsync_is_named_and_nothing_else_is_blamed(tmp_path):
     (tmp_path / "shim.c").write_text(SHIM)
     await asyncio.to_thread(run_command, "cc", "-shared", "-fPIC", "-o", "shim.so", "shim.c", cwd=tmp_path)

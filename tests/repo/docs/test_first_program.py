@@ -17,6 +17,7 @@ def program(request):
     return next(block.code for block in python(ROOT / request.param) if "def main" in block.code)
 
 
+@pytest.mark.first_case
 def test_a_port_that_is_taken(program):
     with socket.create_server(("127.0.0.1", 0)) as other:
         address = f"127.0.0.1:{other.getsockname()[1]}"
@@ -26,6 +27,7 @@ def test_a_port_that_is_taken(program):
     assert done.returncode == 1
 
 
+@pytest.mark.first_case
 @pytest.mark.skipif(sys.platform == "win32", reason="SIGINT cannot be sent")
 def test_ctrl_c(program):
     # a shell's background job inherits an ignored SIGINT

@@ -49,6 +49,7 @@ async def test_the_guides_counter_answers_calls(network: VirtualNetwork, guide: 
         assert [await guide["count"](counters, "ann") for _ in range(2)] == [1, 2]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("page", "function"),
     [

@@ -28,6 +28,7 @@ async def time_removal(network, *, silent):
     return network.now - began
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("name", ["defaults", "fast", "patient", "distant"])
 def test_the_table_has_the_times_of_the_removals(names, name):
     row = re.search(rf"^\|.*{name}.*\| ([\d.]+) s \| ([\d.]+) s \|$", PAGE.read_text(encoding="utf-8"), re.M)

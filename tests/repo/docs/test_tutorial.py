@@ -11,6 +11,8 @@ from asyncio.subprocess import DEVNULL, PIPE, STDOUT, Process
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import pytest
+
 from tests.support.ports import free_endpoints
 
 from .blocks import ROOT, blocks, commands, python
@@ -116,6 +118,7 @@ def test_the_service_and_its_client_stay_short() -> None:
     assert len([line for line in client if line]) <= 17
 
 
+@pytest.mark.slow
 async def test_the_client_counts_on_after_a_replica_of_the_service_has_stopped(tmp_path: Path) -> None:
     for name, block in zip(("service.py", "client.py"), python(PAGE)[1:], strict=True):
         (tmp_path / name).write_text(block.code)

@@ -13,6 +13,7 @@ from tests.support.waiting import until
 EXAMPLE = Path(__file__).parents[3] / "examples/grpc_replicas.py"
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 async def test_replicas_call_each_other_and_outlast_one_that_stops(tmp_path):
     async def start(*seeds):

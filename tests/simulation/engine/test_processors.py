@@ -183,6 +183,7 @@ def test_the_same_seed_gives_the_same_events() -> None:
     assert run(1) != run(2)
 
 
+@pytest.mark.slow
 def test_without_processors_the_model_takes_no_part(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(Machines, "__init__")
     monkeypatch.delattr(Machines, "receive")

@@ -161,6 +161,7 @@ def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everyt
     assert all(0 <= turn < 40 for turn in KIND_BY_REMAINDER)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("kind", "seed"),
     slow_except(

@@ -24,6 +24,7 @@ def test_a_seed_keeps_every_promise(seed: int) -> None:
     assert_promises(RandomFaults(seed))
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "seed",
     [

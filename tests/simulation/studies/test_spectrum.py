@@ -22,6 +22,7 @@ def test_section_4_1_the_observer_graph_is_an_expander_at_every_size() -> None:
     assert rows[-1].mean == pytest.approx(2 * sqrt(2 * 10 - 1) / (2 * 10), rel=0.02)
 
 
+@pytest.mark.slow
 def test_few_rings_are_no_good_expander() -> None:
     study = SpectrumStudy(nodes=(200,), k=2, clusters=3)
     (row,) = study.combined(map(study.measure, study.parts()))

@@ -38,6 +38,7 @@ async def start(network, role, voters=5):
     return members, worker, page
 
 
+@pytest.mark.first_case
 @ROLES
 @pytest.mark.parametrize("voters", [5, pytest.param(25, marks=pytest.mark.verify)])
 def test_through_a_lost_quorum_exactly_the_dead_voters_are_named(role, voters):

@@ -39,6 +39,7 @@ async def shown(
         yield page
 
 
+@pytest.mark.slow
 async def test_members_are_grouped_by_a_metadata_key() -> None:
     stub = Stub()
     stub.change([member(0, metadata={"role": "cache", "note": "<b>bold</b>"})])
@@ -66,6 +67,7 @@ async def test_members_are_grouped_by_a_metadata_key() -> None:
         await text(page, "#found", "4 of 12")
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("size", [3, 20])
 async def test_a_tile_shows_all_of_its_metadata(size: int) -> None:
     stub = Stub()
@@ -77,6 +79,7 @@ async def test_a_tile_shows_all_of_its_metadata(size: int) -> None:
             line => line.scrollWidth <= line.clientWidth && line.scrollHeight <= line.clientHeight)""")
 
 
+@pytest.mark.slow
 async def test_reports_are_shown_as_they_arrive() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(20))
@@ -119,6 +122,7 @@ async def test_a_removal_is_promised_only_with_a_majority(
         )
 
 
+@pytest.mark.slow
 async def test_the_history_says_who_joined_left_and_failed() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(12))
@@ -139,6 +143,7 @@ async def test_the_history_says_who_joined_left_and_failed() -> None:
         await text(page, "#news", f"View 2: {at(7)} joined; {at(4)} failed; {at(3)} left.")
 
 
+@pytest.mark.slow
 async def test_who_votes_is_shown_where_not_all_do() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(4))
@@ -157,6 +162,7 @@ async def test_who_votes_is_shown_where_not_all_do() -> None:
         await count(page, ".tile.reported", 0)
 
 
+@pytest.mark.slow
 async def test_why_is_one_click_away() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(20))
@@ -179,6 +185,7 @@ async def test_why_is_one_click_away() -> None:
         await contains(page, "#why caption", "Removed as failed in view 2")
 
 
+@pytest.mark.slow
 async def test_a_member_is_selected_by_keyboard() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(30))
@@ -235,6 +242,7 @@ async def test_every_failed_member_is_marked() -> None:
         await count(page, ".tile.failed", len(failed) - 1)
 
 
+@pytest.mark.slow
 async def test_where_each_shard_is_and_why_it_moved() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(3))
@@ -264,6 +272,7 @@ async def test_where_each_shard_is_and_why_it_moved() -> None:
         await text(page, "#placed", "1 move for view 1. View 2 is not placed yet.")
 
 
+@pytest.mark.slow
 async def test_without_a_placement_nothing_of_it_is_shown() -> None:
     stub = Stub()
     stub.change([member(0)])
@@ -273,6 +282,7 @@ async def test_without_a_placement_nothing_of_it_is_shown() -> None:
         await count(page, ".held", 0)
 
 
+@pytest.mark.slow
 async def test_a_refused_question_is_repeated() -> None:
     stub = Stub()
     stub.change([member(0)])
@@ -285,6 +295,7 @@ async def test_a_refused_question_is_repeated() -> None:
         await count(page, ".tile", 2)
 
 
+@pytest.mark.slow
 async def test_the_health_is_told_in_words_with_what_to_do() -> None:
     stub = Stub()
     healthy, stub.status = stub.status, rapid.MemberStatus(rapid.MemberState.JOINING, None)
@@ -337,6 +348,7 @@ async def test_the_page_is_accessible(scheme: Literal["light", "dark"], size: in
             assert [(one["id"], [node["html"] for node in one["nodes"]]) for one in serious] == []
 
 
+@pytest.mark.slow
 async def test_the_page_follows_the_dark_mode() -> None:
     stub = Stub()
     stub.change([member(0)])
@@ -382,6 +394,7 @@ LINES = """names => names.map(name => {
 })"""
 
 
+@pytest.mark.slow
 async def test_the_page_loads_calmly_and_addresses_are_readable() -> None:
     def members(form: str, count: int) -> list[Member]:
         marked = {"role": "cache", "rapid.exclusive": "no"}
@@ -414,6 +427,7 @@ async def test_the_page_loads_calmly_and_addresses_are_readable() -> None:
         await expect(page.locator("#key option")).to_have_text(["nothing", "role"])
 
 
+@pytest.mark.slow
 async def test_the_page_shows_who_holds_locks_and_who_waits() -> None:
     stub = Stub()
     stub.change(map(member, range(3)))
@@ -426,6 +440,7 @@ async def test_the_page_shows_who_holds_locks_and_who_waits() -> None:
         await text(page, "#blocks li", f"users 1 held on {at(1)}, 2 waiting on {at(2)}")
 
 
+@pytest.mark.slow
 async def test_the_page_shows_which_member_owns_which_work() -> None:
     stub = Stub()
     stub.change(map(member, range(4)))
@@ -468,6 +483,7 @@ LEFT_OF = """([selector, word]) => {
 FITS = "[document.body, byId('members'), byId('grid')].every(one => one.scrollWidth <= one.clientWidth)"
 
 
+@pytest.mark.slow
 async def test_long_text_direction_marks_and_ticks_displace_nothing() -> None:
     stub = Stub()
     metadata = {"a" * 300: "b" * 3000} | {f"key{number}": "value" for number in range(80)}
@@ -538,6 +554,7 @@ async def test_a_member_without_a_token_says_how_to_get_access() -> None:
         await header(page, "No access", "RAPID_ADMIN_TOKEN")
 
 
+@pytest.mark.slow
 async def test_a_broken_link_and_blocked_work_are_shown() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(3))
@@ -548,6 +565,7 @@ async def test_a_broken_link_and_blocked_work_are_shown() -> None:
         await header(page, "Work stopped", "no lock is granted here")
 
 
+@pytest.mark.slow
 async def test_selected_text_outlasts_changes_around_it() -> None:
     stub = Stub()
     stub.change(member(number) for number in range(3))

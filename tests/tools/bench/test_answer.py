@@ -131,6 +131,7 @@ def test_a_crash_is_drawn_with_a_line_for_each_survivor_of_the_median_run(store,
     assert [line.get_xdata()[1] for line in lines] == [4, 3.5, 3]
 
 
+@pytest.mark.slow
 def test_no_legend_or_label_leaves_its_picture(store, session):
     for system in ("rapid-embedded", "kinship-raised"):
         finish(store, session, system, 2.0)

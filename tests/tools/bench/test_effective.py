@@ -145,6 +145,7 @@ def test_the_runs_go_on_without_a_reader_and_warn_of_surprises(has_stderr, tmp_p
         assert re.search("--simulated .*idle", done.stderr)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("given", "warns"), [([], True), (["--settle", "5"], False)])
 def test_a_pause_that_one_variant_lengthens_for_all_is_named(given, warns, tmp_path):
     # a directory is no file of results, so the command ends before its first run

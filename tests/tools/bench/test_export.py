@@ -85,6 +85,7 @@ def test_a_label_stays_text_in_a_spreadsheet(labelled):
     assert [row["variant"] for row in json.loads(export.encode(labelled, "json"))][:-2] == LABELS
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("kind", export.FORMATS)
 def test_pandas_needs_no_options(kind, labelled, tmp_path):
     reader = getattr(pytest.importorskip("pandas"), f"read_{kind}")

@@ -113,6 +113,7 @@ class TestBlame:
         assert found["fault_views"] == 1
         assert found["removed_by_faulty"] == 0
 
+    @pytest.mark.slow
     def test_a_fault_has_its_row_in_the_summary_and_its_curve_on_the_page(self, tmp_path: Path) -> None:
         with Store(tmp_path / "db") as store:
             a_fault(store, ((12.0, D),), ((13.0, D),), ((12.5, D),), ())

@@ -52,6 +52,7 @@ def render(store):
     return {name: " ".join(parts) for name, parts in texts.items()}
 
 
+@pytest.mark.slow
 def test_each_figure_of_disturbed_runs_says_so(store):
     bootstrap(store, "rapid", 10, busy=100.0)
     bootstrap(store, "memberlist", 10)
@@ -88,6 +89,7 @@ def test_the_steps_are_those_of_each_systems_median_run(store):
     assert sorted(last_steps.values()) == pytest.approx([0.4, 2.0])
 
 
+@pytest.mark.slow
 def test_a_report_names_kinships_limit_and_gives_each_figure_as_pdf(store, tmp_path):
     bootstrap(store, "kinship", 4)
     _, summary = report.write(store, tmp_path, compare_commits=False, pdf=True)
@@ -147,6 +149,7 @@ def test_no_figure_repeats_one_that_opens_the_report(store):
     assert find_title("bootstrap_seconds") not in details["sizes"]
 
 
+@pytest.mark.slow
 def test_a_system_has_its_colour_whichever_others_are_shown(store):
     def list_colours(draw):
         svg = next(draw(sections(load(store), compare_commits=False)[-1])).svg

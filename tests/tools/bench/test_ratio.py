@@ -34,6 +34,7 @@ def test_the_interval_is_students(runs, quantile):
     assert math.log(ratio.interval[1] / 2) / error == pytest.approx(quantile, rel=1e-3)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("factor", "verdict"), [(1.3, "higher"), (1 / 1.3, "lower"), (1.0, UNDECIDED)])
 def test_ten_noisy_runs_find_30_percent_and_nothing_else(factor, verdict):
     rng = Random(1)

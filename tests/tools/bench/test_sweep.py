@@ -146,6 +146,7 @@ def test_the_simulator_and_the_model_run_each_variant(store):
         assert json.loads(slow.settings)["detector_failures"] == 8
 
 
+@pytest.mark.slow
 def test_each_variant_is_a_series_in_every_plot(store):
     session = store.session(ORIGIN)
     for k in (5, 15):
@@ -179,6 +180,7 @@ def test_members_run_the_variant_whatever_the_operators_variables(layout, tmp_pa
         assert one.sources == one.origin.sources
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_members_that_ignore_the_variant_spoil_the_run(store, monkeypatch):
     command = Peer.group_command
@@ -208,6 +210,7 @@ def test_spread_joiners_begin_at_their_own_times(experiment, layout, store):
     assert all(at > delay for at, delay in zip(joined, (0.5, 3.0, 3.3), strict=True))
 
 
+@pytest.mark.slow
 def test_the_comparison_with_the_paper_shows_the_spread_run_too(store, monkeypatch):
     monkeypatch.setattr("rapid._tools.bench.beside_paper._SMALLEST", 30)
     options = {"sizes": [30], "layouts": {30: Layout(30)}, "predicts": True}

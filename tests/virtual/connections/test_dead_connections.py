@@ -27,6 +27,7 @@ async def test_nobody_is_removed_when_open_connections_die(network, whose) -> No
     assert members[0].stats["streams_replaced"]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "options",
     [

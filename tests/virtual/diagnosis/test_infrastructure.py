@@ -226,6 +226,7 @@ def warnings(monkeypatch):
     return lines
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "row",
     slow_for(
@@ -268,6 +269,7 @@ async def test_status_blames_its_own_name_service_and_not_the_host(status, names
     assert find_causes([" ".join(output.split())]) == {"name service"}, output
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("story", stories.STORIES, ids=lambda story: story.__name__)
 def test_a_story_names_its_cause_and_no_other(story):
     told, (right, wrong) = stories.tell(story), stories.STORIES[story]

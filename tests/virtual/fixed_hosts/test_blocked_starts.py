@@ -32,6 +32,7 @@ async def start(network, options):
     return errors
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("size", [SHORT, LONG])
 @pytest.mark.parametrize("first", ["refuses", "is silent", "does not vote"])
 @virtual
@@ -75,6 +76,7 @@ def list_outdated(network, size, outdated, known):
     return hosts, retired, options
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("is_silent", [False, True])
 @pytest.mark.parametrize(
@@ -91,6 +93,7 @@ async def test_the_lowest_seeds_with_an_outdated_list_do_not_block_the_rest(
     assert not await start(network, options)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("size", [3, 7])
 @virtual
 async def test_a_lowest_seed_that_expects_too_many_to_be_a_candidate_does_not_block_the_rest(network, size):

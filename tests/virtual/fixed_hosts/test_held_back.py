@@ -38,6 +38,7 @@ class Shop:
         assert len(self.owners) == 1
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("remedy", ["start a seed", "force"])
 @virtual
 async def test_each_member_says_why_it_waits_and_each_remedy_works(network, remedy):

@@ -30,6 +30,7 @@ async def test_a_restart_that_heals_calls_for_no_operator(network, size, restart
         assert entry.fields.get("remedy", "none").startswith("none"), entry
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("choice", ["start it", "force", "restart"])
 @virtual

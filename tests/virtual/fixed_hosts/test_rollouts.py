@@ -38,6 +38,7 @@ def stop_the_new_seeds(rollout):
     rollout.run(15)
 
 
+@pytest.mark.first_case
 @BOTH
 @pytest.mark.parametrize(
     ("story", "bug"),
@@ -53,6 +54,7 @@ def test_voters_that_are_left_behind_do_not_work(story, bug, of_secret, monkeypa
     assert has_two_owners(story, Rollout(0, 3, 6, of_secret=of_secret))
 
 
+@pytest.mark.first_case
 @BOTH
 @pytest.mark.parametrize("seeds", [2, 4])
 def test_half_of_the_seeds_found_a_cluster_while_the_others_are_down(seeds, of_secret):
@@ -125,6 +127,7 @@ def test_the_work_resumes_after_a_roll_back(of_secret):
     rollout.await_work()
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("seed", range(8))
 def test_a_random_rollout_has_one_owner_and_works_afterwards(seed):
     roll(draw(seed))

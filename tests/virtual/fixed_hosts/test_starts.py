@@ -53,6 +53,7 @@ STARTS = {
 }
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("name", STARTS)
 def test_a_partition_at_any_moment_leaves_one_owner(name, monkeypatch):
     start, bug = STARTS[name]
@@ -63,6 +64,7 @@ def test_a_partition_at_any_moment_leaves_one_owner(name, monkeypatch):
         assert any(map(has_two_owners, starts))
 
 
+@pytest.mark.slow
 def test_five_real_seeds_have_one_owner_whenever_a_partition_begins(monkeypatch):
     async def main(at, network):
         replicas = Replicas(network, 5)

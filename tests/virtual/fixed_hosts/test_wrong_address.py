@@ -34,6 +34,7 @@ async def start(network, size, listed, faulty, expected, *, is_silent=True, dela
     return errors, members
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("is_silent", [False, True], ids=["refusing", "silent"])
 @pytest.mark.parametrize("listed", [2, 3], ids=["replica", "seed"])
 @virtual

@@ -27,6 +27,7 @@ def test_the_fuzzers_first_scripts_run_without_a_failure() -> None:
         targets.node(script)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("target", ["codec", "node"])
 def test_an_input_can_be_replayed(target: str, tmp_path: Path) -> None:
     kept = tmp_path / "found"

@@ -80,6 +80,7 @@ any_stream = streams | damaged(streams) | st.binary(max_size=300)
 any_script = scripts | damaged(scripts)
 
 
+@pytest.mark.slow
 @given(any_stream)
 def test_arbitrary_frames_are_decoded_or_rejected(data: bytes) -> None:
     targets.codec(data)

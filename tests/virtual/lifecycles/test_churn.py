@@ -82,6 +82,7 @@ STREAMS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.first_case
 @STREAMS
 def test_ticks_run_on_time_and_a_stopping_server_hands_off_its_shards(stay):
     async def main(network):
@@ -97,6 +98,7 @@ def test_ticks_run_on_time_and_a_stopping_server_hands_off_its_shards(stay):
     VirtualNetwork(seed=0).run(main)
 
 
+@pytest.mark.first_case
 @STREAMS
 def test_the_shards_of_a_server_without_power_move_in_one_and_a_half_times_the_usual_9_s(stay):
     async def main(network):

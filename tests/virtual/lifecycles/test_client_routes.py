@@ -30,6 +30,7 @@ def allow_only(network, monkeypatch, *reachable):
     return dialled
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("end", "in_turn"), [("stop", True), ("crash", False), ("power loss", True)])
 @virtual
 async def test_a_balancer_with_a_dead_backend_leads_to_the_others(network, monkeypatch, end, in_turn):
@@ -133,6 +134,7 @@ async def test_a_client_reports_a_quorum_that_its_servers_have_lost(network, was
     assert list_outages(seen) == [*began, rapid.QuorumRestored]
 
 
+@pytest.mark.first_case
 @virtual(seeds=2)
 async def test_a_backend_in_the_minority_is_no_lost_quorum(network, monkeypatch):
     servers, balancer = await network.start(3), network.address()

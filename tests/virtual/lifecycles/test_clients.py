@@ -76,6 +76,7 @@ class Service:
         return servers
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("fault", ["no route to one", "frozen", "crashed", "come and go", "lossy"])
 @virtual
 async def test_no_fault_of_clients_disturbs_the_servers(network, fault):
@@ -103,6 +104,7 @@ async def test_no_fault_of_clients_disturbs_the_servers(network, fault):
         await network.until(lambda: agree(servers, clients), 2)
 
 
+@pytest.mark.first_case
 @virtual(seeds=3)
 async def test_a_client_sees_each_view_of_the_servers_through_a_rolling_restart(network):
     servers = list(await network.start(3))
@@ -138,6 +140,7 @@ async def test_a_client_that_falls_behind_the_history_gets_one_gap(network):
     assert client.status.reason is None
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("fault", "seconds"), [("crash", 1), ("stop", 1), ("suspend", 5), ("power loss", 5), ("minority", 20)]
 )
@@ -177,6 +180,7 @@ async def test_a_client_never_goes_back_to_the_view_of_a_server_that_lags(networ
     assert client.view.version > behind.view.version
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("end", ["stop", "stop in turn", "crash", "power loss"])
 @pytest.mark.parametrize("addresses", ["same", "new"])
 @virtual(seeds=2)
@@ -233,6 +237,7 @@ async def test_a_client_shares_the_witness_of_its_servers_which_does_not_list_it
     await network.until(lambda: agree(servers, clients))
 
 
+@pytest.mark.first_case
 @virtual(seeds=2)
 async def test_clients_can_start_before_their_servers(network):
     seeds = [network.address() for _ in range(3)]
@@ -388,6 +393,7 @@ async def test_a_client_that_runs_the_servers_program_gets_no_work_and_calls_the
     assert await network.spawn(client, call_all()) <= {str(one.endpoint) for one in servers}
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("addressee", ["shard", "member"])
 @virtual
 async def test_a_stopping_server_finishes_the_running_call_of_a_client(network, addressee):

@@ -60,6 +60,7 @@ class Service:
         await self.network.until(is_formed, within)
 
 
+@pytest.mark.first_case
 @pytest.mark.each_value
 @pytest.mark.parametrize("is_current", [True, False], ids=["api", "dns"])
 @pytest.mark.parametrize(("size", "position"), [(3, 0), (3, 2), (9, 0), (9, 1)])
@@ -81,6 +82,7 @@ async def test_the_healthy_replicas_form_a_cluster(network, fault, size, positio
         assert faulty not in service.members
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("fault", ["broken network", "other name"])
 @pytest.mark.parametrize("head_start", [1, 30], ids=["waiting", "working"])
 @virtual
@@ -119,6 +121,7 @@ async def test_the_two_clusters_merge_when_the_network_is_repaired(network):
     assert not service.was_doubled
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("is_current", [True, False], ids=["api", "dns"])
 @pytest.mark.parametrize("first", [0, 4], ids=["lowest addresses", "highest addresses"])
 @virtual

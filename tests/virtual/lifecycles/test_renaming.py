@@ -75,11 +75,13 @@ async def roll_out(network, old_name, *, is_hidden=False, **options):
     return rollout.was_doubled
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(("old_name", "is_hidden"), [("", False), ("old", False), ("old", True)])
 def test_with_a_witness_a_renamed_replica_works_only_after_the_old_ones(old_name, is_hidden):
     assert not VirtualNetwork().run(lambda network: roll_out(network, old_name, is_hidden=is_hidden))
 
 
+@pytest.mark.slow
 def test_a_replica_that_founded_in_a_partition_works_too_if_its_census_ignores_names(monkeypatch):
     monkeypatch.setattr(Witness, "_find_renamed", lambda self: [])
     assert VirtualNetwork().run(lambda network: roll_out(network, "old", is_hidden=True))
@@ -103,6 +105,7 @@ def test_the_old_cluster_recovers_from_an_outage_while_a_renamed_replica_waits()
     VirtualNetwork().run(main)
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("seeds", [1, 3])
 @pytest.mark.parametrize("name", ["old", "new"])
 def test_with_fixed_seeds_both_sides_warn_once_of_the_other_name(seeds, name):

@@ -276,6 +276,7 @@ SCENARIOS = [
 ]
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize("scenario", SCENARIOS)
 @pytest.mark.parametrize("seed", verify_except(range(2), 0))
 def test_scenario(scenario, seed):

@@ -188,6 +188,7 @@ async def test_the_wait_behind_a_long_call_is_counted():
     assert cluster.stats["gil_wait_milliseconds"] == frozen
 
 
+@pytest.mark.slow
 def test_a_seed_provider_can_start_a_subprocess_under_the_policy_of_uvloop():
     pytest.importorskip("uvloop")
     program = """

@@ -15,6 +15,7 @@ from tests.virtual.worlds import planted
 from tests.virtual.worlds.crossed.run import run_seed
 
 
+@pytest.mark.first_case
 @pytest.mark.parametrize(
     "seed", slow_except([*range(4), 305], 2, 3)
 )  # in 305, a member can open no connections
