@@ -43,7 +43,6 @@ def test_only_the_known_absences_skip(tmp_path, monkeypatch: pytest.MonkeyPatch)
     assert "::test_other" in output
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize(("ci", "summary"), [("", "4 skipped"), ("true", "1 failed, 1 skipped, 2 errors")])
 def test_a_missing_dependency_fails_in_ci(tmp_path, monkeypatch, ci, summary):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
