@@ -123,8 +123,7 @@ def schedule(cluster: Cluster, names: set[str]) -> None:
         agrees(db, tried, ";\n".join(text for name, text in POLICIES.items() if name in names))
 
 
-@pytest.mark.first_case
-@pytest.mark.parametrize("name", slow_except(POLICIES, "node predicates", "capacity", "zones"))
+@pytest.mark.parametrize("name", slow_except(POLICIES, "node predicates"))
 def test_each_policy_alone_is_solved_as_by_trying_everything(name: str) -> None:
     @given(CLUSTERS)
     @settings(max_examples=15, deadline=None, suppress_health_check=list(HealthCheck))

@@ -117,7 +117,7 @@ async def read_view(server):
 
 @pytest.mark.first_case
 @pytest.mark.parametrize("create_lifespan", [use_lifespan, write_lifespan])
-@pytest.mark.parametrize(("count", "stopping"), [(2, 1), (3, 1), (3, 2), (5, 4)])
+@pytest.mark.parametrize(("count", "stopping"), [(3, 2), (2, 1), (3, 1), (5, 4)])
 @rapid.testing.virtual
 async def test_the_kill_costs_neither_state_nor_the_quorum(network, count, stopping, create_lifespan):
     servers, counts = await start(network, count, partial(create_app, create_lifespan=create_lifespan))

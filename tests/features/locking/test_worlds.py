@@ -4,11 +4,10 @@ import pytest
 
 from tests.features.locking.test_rules import RULES
 from tests.features.locking.worlds import run_seed
-from tests.support.markers import slow_for
 
 
 @pytest.mark.first_case
-@pytest.mark.parametrize("seed", slow_for(range(8), 3, 5, 6, 7))
+@pytest.mark.parametrize("seed", range(8))
 def test_a_random_world_keeps_the_promises(seed):
     _, failure, counts, _ = run_seed(seed)
     if failure is not None:

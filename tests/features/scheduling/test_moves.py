@@ -74,8 +74,8 @@ async def test_the_job_goes_on_when_the_schedule_moves_back(network):
 
 
 @pytest.mark.first_case
-@pytest.mark.parametrize("has_moved", [False, True])
-@pytest.mark.parametrize("fault", ["leave", "stop", "partition", "sickness"])
+@pytest.mark.parametrize("has_moved", [True, False])
+@pytest.mark.parametrize("fault", ["partition", "leave", "stop", "sickness"])
 @virtual
 async def test_an_owner_that_ends_or_is_sick_does_not_keep_the_schedule(network, fault, has_moved):
     healthy = [True]

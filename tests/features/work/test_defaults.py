@@ -56,7 +56,7 @@ async def test_a_singleton_never_runs_twice_in_a_partition(network):
 
 
 @pytest.mark.first_case
-@pytest.mark.parametrize("exclusive", [False, True])
+@pytest.mark.parametrize("exclusive", [True, False])
 @virtual(seeds=3)
 async def test_a_singleton_runs_on_a_member_that_has_entered_it(network, exclusive):
     members = await network.start(5)

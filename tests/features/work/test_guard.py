@@ -184,9 +184,9 @@ def wrapping_factory(loop, coro, **options):
 @pytest.mark.parametrize(
     "factory",
     [
+        asyncio.eager_task_factory,
         None,
         lambda loop, coro, **options: asyncio.Task(coro, loop=loop, **options),
-        asyncio.eager_task_factory,
         wrapping_factory,
     ],
 )

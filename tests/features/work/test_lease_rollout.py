@@ -11,7 +11,6 @@ from rapid.testing import VirtualNetwork
 SHARDS = 12
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize("end", ["stop", "isolate"])
 @pytest.mark.parametrize(("old", "new"), [(2.0, 4.0), (4.0, 2.0)])
 def test_no_shard_has_two_owners_in_a_rollout_of_the_lease(old, new, end):

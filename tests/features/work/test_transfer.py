@@ -127,7 +127,7 @@ async def test_a_large_state_fills_a_slow_link(network):
 
 
 @pytest.mark.first_case
-@pytest.mark.parametrize("silent", [False, True])
+@pytest.mark.parametrize("silent", [True, False])
 @virtual(seeds=2)
 async def test_a_failover_does_not_wait_for_the_drain_of_another_block(network, silent):
     held, client = await start_service(network)

@@ -45,8 +45,8 @@ async def until_all_agree(clusters: Sequence[Cluster]) -> None:
 @pytest.mark.parametrize(
     "listens",
     [
-        (NAME, NAME),
         (V4, NAME),
+        (NAME, NAME),
         pytest.param((V6, V6), marks=ipv6),
         pytest.param((V6, V4, NAME), marks=ipv6),
         pytest.param((V4, V6, NAME, V6), marks=ipv6),

@@ -18,7 +18,7 @@ from rapid.protocol.transitions import enter
 from rapid.settings import Settings
 from rapid.simulation.random_worlds.by_seed import run_seed
 from tests.protocol.builders import configuration, new_node
-from tests.support.markers import slow_for
+from tests.support.markers import slow_except
 
 BEFORE = configuration(3)
 ME, PEER, _ = BEFORE.members
@@ -123,8 +123,7 @@ def test_a_snapshot_ends_the_steps_of_an_earlier_cut():
     assert node.configuration is later
 
 
-@pytest.mark.first_case
-@pytest.mark.parametrize("seed", slow_for(range(6), 0, 3, 4))
+@pytest.mark.parametrize("seed", slow_except(range(6), 1))
 def test_random_worlds_pass_when_every_cut_takes_steps(seed, monkeypatch):
     advance, pauses = Applier.advance, []
 

@@ -141,7 +141,7 @@ def test_one_stalled_joiner_does_not_hold_up_a_stream_on_idle_machines():
 
 
 @pytest.mark.first_case
-@pytest.mark.parametrize("deaths", [0, 1, 5])
+@pytest.mark.parametrize("deaths", [5, 1, 0])
 def test_one_stall_of_the_seed_does_not_hold_up_a_stream_on_idle_machines(deaths):
     world = World(1, trace_limit=0)
     (seed,) = world.add_members(1)

@@ -109,7 +109,6 @@ def test_the_members_wait_for_those_that_may_return() -> None:
     assert world.run_until(lambda: world.view_of("m0:7400") != old, 10.0)
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize("seed", range(1, 7))
 @pytest.mark.parametrize(("size", "restarted"), [(2, [0]), (2, [1]), (3, [0, 1]), (5, [2, 3, 4])])
 def test_no_item_has_two_owners_while_the_new_cluster_forms(

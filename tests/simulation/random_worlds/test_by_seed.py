@@ -161,24 +161,9 @@ def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everyt
     assert all(0 <= turn < 40 for turn in KIND_BY_REMAINDER)
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("kind", "seed"),
-    slow_except(
-        HOLD,
-        (Forcing, 4),
-        (LeftBehind, 4),
-        (LeftBehind, 10),
-        (PowerLoss, 14084194),
-        (Owning, 1001567),
-        (Reduced, 0),
-        (Reduced, 2),
-        (Voting, 17),
-        (Voting, 96),
-        (Intruder, 79),
-        (Churn, 3),
-        (Forcing, 14000429),
-    ),
+    slow_except(HOLD, (Owning, 1001567)),
     ids=[f"{kind.__name__}-{seed}" for kind, seed in HOLD],
 )
 def test_a_world_keeps_every_promise(kind: type[RandomWorld], seed: int) -> None:

@@ -29,7 +29,7 @@ from tests.cli import test_status
 from tests.member.transport.name_server import SERVICE, name_server
 from tests.member.transport.tls import test_bundles as pki
 from tests.real.platforms import test_slow_refusal as windows
-from tests.support.markers import slow_for
+from tests.support.markers import slow_except
 from tests.support.ports import free_port
 from tests.support.processes import started
 from tests.support.waiting import until
@@ -226,19 +226,7 @@ def warnings(monkeypatch):
     return lines
 
 
-@pytest.mark.first_case
-@pytest.mark.parametrize(
-    "row",
-    slow_for(
-        ROWS,
-        "disk_is_slow",
-        "name_server_is_down",
-        "name_server_is_slow_with_certificates",
-        "name_server_of_a_witness_goes_down",
-        "refusals_are_as_slow_as_on_windows",
-    ),
-    ids=lambda row: row.__name__,
-)
+@pytest.mark.parametrize("row", slow_except(ROWS, "registry_is_down"), ids=lambda row: row.__name__)
 async def test_the_cause_is_named_and_no_other(row, status, warnings, names, tmp_path, monkeypatch):
     async with AsyncExitStack() as stack:
         scene = SimpleNamespace(

@@ -153,7 +153,6 @@ async def test_each_member_says_why_foreign_seeds_stop_its_work(network):
     assert sum(entry.event == "foreign seeds stop the work" for entry in network.events) == 2
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize("own_seed", [False, True])
 @pytest.mark.parametrize("worker", [{}, {"votes": False}, {"durable": True}])
 @virtual

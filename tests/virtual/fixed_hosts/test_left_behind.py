@@ -8,7 +8,6 @@ import rapid
 from rapid.testing import virtual
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize(
     ("listed", "link_stops"),
     [("the lost seed", True), ("the lost seed and a worker", True), ("nobody", True), ("a worker", False)],

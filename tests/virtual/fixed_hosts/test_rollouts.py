@@ -38,7 +38,6 @@ def stop_the_new_seeds(rollout):
     rollout.run(15)
 
 
-@pytest.mark.first_case
 @BOTH
 @pytest.mark.parametrize(
     ("story", "bug"),

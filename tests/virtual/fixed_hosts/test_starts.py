@@ -9,6 +9,7 @@ from rapid.protocol import transitions
 from rapid.protocol.clearance.gathering import Gathering
 from rapid.protocol.join.founding import Founding
 from rapid.testing import VirtualNetwork
+from tests.support.markers import slow_except
 from tests.virtual.connections.replicas import Replicas
 from tests.virtual.fixed_hosts.run import TwoOwners
 from tests.virtual.fixed_hosts.starts import PARTITION, Run, Start, draw, has_two_owners
@@ -53,8 +54,7 @@ STARTS = {
 }
 
 
-@pytest.mark.first_case
-@pytest.mark.parametrize("name", STARTS)
+@pytest.mark.parametrize("name", slow_except(STARTS, "further replicas"))
 def test_a_partition_at_any_moment_leaves_one_owner(name, monkeypatch):
     start, bug = STARTS[name]
     starts = [start._replace(at=at) for at in MOMENTS]

@@ -82,7 +82,6 @@ async def test_the_healthy_replicas_form_a_cluster(network, fault, size, positio
         assert faulty not in service.members
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize("fault", ["broken network", "other name"])
 @pytest.mark.parametrize("head_start", [1, 30], ids=["waiting", "working"])
 @virtual

@@ -16,7 +16,6 @@ async def inherit(network, clients=1):
     return voters, next(one for one in others if one.me.votes)
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize("clients", [1, 4])
 @virtual(seeds=3)
 async def test_a_client_cannot_break_the_quorum_after_a_restart_of_all_voters(network, clients):

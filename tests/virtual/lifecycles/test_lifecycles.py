@@ -8,8 +8,7 @@ from . import events
 from .world import run_lifecycle
 
 
-@pytest.mark.first_case
-@pytest.mark.parametrize("seed", slow_except(range(len(events.ALL)), 2, 7, 8, 9))
+@pytest.mark.parametrize("seed", slow_except(range(len(events.ALL)), 2))
 def test_two_replicas_heal_with_the_recipe(seed):
     run_lifecycle(seed, replicas=2)
 

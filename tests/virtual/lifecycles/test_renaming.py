@@ -75,7 +75,6 @@ async def roll_out(network, old_name, *, is_hidden=False, **options):
     return rollout.was_doubled
 
 
-@pytest.mark.first_case
 @pytest.mark.parametrize(("old_name", "is_hidden"), [("", False), ("old", False), ("old", True)])
 def test_with_a_witness_a_renamed_replica_works_only_after_the_old_ones(old_name, is_hidden):
     assert not VirtualNetwork().run(lambda network: roll_out(network, old_name, is_hidden=is_hidden))

@@ -17,8 +17,7 @@ BUDGET = 40
 """Worlds in which a planted bug must show."""
 
 
-@pytest.mark.first_case
-@pytest.mark.parametrize("seed", slow_except(range(30), 2, 21, 24))
+@pytest.mark.parametrize("seed", slow_except(range(30), 2))
 def test_a_world_keeps_all_promises(seed) -> None:
     outcome = run_seed(seed)
     assert not outcome.violations, (

@@ -15,10 +15,7 @@ from tests.virtual.worlds import planted
 from tests.virtual.worlds.crossed.run import run_seed
 
 
-@pytest.mark.first_case
-@pytest.mark.parametrize(
-    "seed", slow_except([*range(4), 305], 2, 3)
-)  # in 305, a member can open no connections
+@pytest.mark.parametrize("seed", slow_except([*range(4), 305], 2))  # in 305, a member can open no connections
 def test_a_crossed_world_keeps_all_promises(seed) -> None:
     outcome = run_seed(seed)
     hint = f"python -m tests.virtual.worlds --crossed --timeline --seeds {seed}"
