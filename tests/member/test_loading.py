@@ -45,7 +45,6 @@ UNUSED = (
     "rapid._member.runtime.health_checks",
     "rapid.overlay.expander",
     "decimal",
-    "ctypes",
     "dns",
     "numpy",
     "networkx",

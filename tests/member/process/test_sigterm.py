@@ -119,6 +119,17 @@ def terminate_in_long_call():
     hashlib.pbkdf2_hmac("sha512", b"", b"", 2**31 - 1)
 
 
+def terminate_in_import():
+    class Finder:  # Python holds its import lock while it asks a finder
+        def find_spec(self, name, path, target=None):
+            if name == "large_package":
+                terminate()
+                time.sleep(30)
+
+    sys.meta_path.insert(0, Finder())
+    import large_package
+
+
 def hold_gil(then):
     import ctypes
 
@@ -203,6 +214,9 @@ match HOW:
     case "in a long call":
         with member():
             terminate_in_long_call()
+    case "in an import":
+        with member():
+            terminate_in_import()
     case "holding the library's lock":
         with member() as cluster:
             with cluster._cluster._feed.lock:
@@ -265,6 +279,7 @@ def run(seed, how, path="", launcher=()):
         [
             "blocking",
             "in a long call",
+            "in an import",
             "started on a thread",
             "holding the library's lock",
             "second member",
@@ -272,7 +287,7 @@ def run(seed, how, path="", launcher=()):
             "invalid handler",
             "holding the GIL",
         ],
-        "blocking",
+        "in an import",
     ),
 )
 def test_the_member_leaves_and_the_signal_ends_the_process(how):
