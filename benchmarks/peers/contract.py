@@ -47,14 +47,6 @@ def parser(description: str) -> argparse.ArgumentParser:
     return options
 
 
-def begin(options: argparse.Namespace) -> None:
-    """Wait for the line of ``--wait``, and then obey ``--exit-with-stdin``."""
-    if options.wait and not sys.stdin.readline():
-        sys.exit("standard input ended before the line to join at")
-    if options.exit_with_stdin:
-        exit_with_stdin()
-
-
 def _exit_now() -> None:
     os._exit(1)
 

@@ -5,7 +5,8 @@ import signal
 
 from casty import ActorSystem, Cluster, MemberChanged
 
-from benchmarks.peers.contract import Printer, begin, exit_on_signals, parser
+from benchmarks.peers.contract import Printer, exit_on_signals, parser
+from rapid._tools.bench.embedded.contract import begin
 
 
 class ViewObserver:

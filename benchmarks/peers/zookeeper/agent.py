@@ -4,13 +4,11 @@ A member is an ephemeral node, and the view is the list of these nodes. ``--seed
 ``--listen`` is only the member's name: the process opens no port.
 """
 
-import signal
-import sys
-
 from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import NodeExistsError, NoNodeError
 
-from benchmarks.peers.contract import Printer, begin, exit_on_signals, parser
+from benchmarks.peers.contract import Printer, exit_on_signals, parser
+from rapid._tools.bench.embedded.contract import begin, pause
 
 MEMBERS = "/members"
 CONNECT_TIMEOUT = 60.0
@@ -70,10 +68,7 @@ def main() -> None:
                 printer.view(seen)
 
         client.ChildrenWatch(MEMBERS, changed)
-        while True:
-            if sys.platform == "win32":
-                raise OSError("this peer needs Unix")
-            signal.pause()
+        pause()
     finally:
         # closes the session, and the node goes with it
         client.stop()

@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import socket
+import sys
 from asyncio.subprocess import Process
 from pathlib import Path
 from unittest.mock import Mock
@@ -27,6 +28,7 @@ from rapid._tools.bench.peers import (
 from rapid._tools.bench.progress import Progress
 from rapid._tools.bench.trial import removals
 from tests.support.processes import run_command
+from tests.support.waiting import until
 
 OTHERS = [peer for peer in PEERS if peer.folder]
 
@@ -194,6 +196,35 @@ class TestEmbedded:
             agent.send(signal.SIGTERM)
             await fleet.until_each(lambda agent: agent.ended, [agent], 30, "not ended")
             assert agent.status == 0
+
+    @pytest.mark.skipif(sys.platform != "linux", reason="needs the ids of the threads")
+    @pytest.mark.parametrize("options", [["--wait"], []], ids=["waiting", "joined"])
+    async def test_an_embedded_agent_ends_at_a_signal_that_interrupts_no_call(self, options) -> None:
+        (address,) = free_addresses(1)
+        async with Fleet() as fleet:
+            agent = await fleet.launch(named("rapid-embedded").command(address, [address], *options), "a")
+            await fleet.until_each(
+                lambda one: one.is_ready if options else one.size, [agent], 30, "not ready"
+            )
+            threads = f"/proc/{agent.process.pid}/task"
+            main = Path(threads, str(agent.process.pid))
+            # until it sleeps in another call than the wait for the GIL
+            await until(lambda: not re.search("^0$|futex", (main / "wchan").read_text()))
+            # the effect is that of a signal which reaches the main thread just before its call
+            others = set(map(int, os.listdir(threads))) - {agent.process.pid}
+            os.kill(min(others), signal.SIGTERM)
+            await fleet.until_each(lambda agent: agent.ended, [agent], 30, "not ended")
+            assert agent.status == 0
+
+    async def test_a_waiting_embedded_agent_ends_with_its_standard_input(self) -> None:
+        (address,) = free_addresses(1)
+        async with Fleet() as fleet:
+            agent = await fleet.launch(named("rapid-embedded").command(address, [address], "--wait"), "a")
+            agent.may_end = True
+            agent.process.stdin.close()
+            await fleet.until_each(lambda agent: agent.ended, [agent], 30, "not ended")
+            assert (agent.status, agent.views) == (1, [])
+            assert "standard input ended" in agent.last_words[-1]
 
     @pytest.mark.parametrize("peer", PEERS, ids=lambda peer: peer.name)
     def test_only_agents_of_rapid_are_given_a_deadline(self, peer: Peer) -> None:

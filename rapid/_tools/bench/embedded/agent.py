@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import signal
+import sys
 from typing import Any
 
 import rapid
@@ -56,6 +57,9 @@ def _set_up(options: argparse.Namespace) -> dict[str, Any]:
 
 
 async def _follow(cluster: rapid.Cluster, *, with_members: bool) -> None:
+    # unlike the handler in main(), this is sure to wake the loop; on Windows every signal does
+    if sys.platform != "win32":
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, signal.raise_signal, signal.SIGINT)
     async with cluster:
         async for change in cluster.changes():
             if isinstance(change, rapid.ViewChange | rapid.ViewGap):

@@ -44,6 +44,19 @@ create_environment() {
     rm -r "$into/venv/wheels"
 }
 
+# copy_modules BENCH MODULE...: provide these modules of the folder BENCH, rapid/_tools/bench, in $into/source.
+# The whole package needs libraries that a peer's environment lacks.
+copy_modules() {
+    from=$1 bench=$into/source/rapid/_tools/bench
+    shift
+    for module; do
+        mkdir -p "$bench/${module%/*}"
+        cp -p "$from/$module" "$bench/$module.new"
+        mv "$bench/$module.new" "$bench/$module"
+    done
+    : >"$into/source/rapid/__init__.py"
+}
+
 # write_launcher NAME COMMAND: write the script $into/NAME, which runs the command with its own arguments.
 write_launcher() {
     printf '#!/bin/sh\n%s "$@"\n' "$2" >"$into/$1.new"
