@@ -5,7 +5,6 @@ import os
 import re
 import signal
 import socket
-import sys
 from asyncio.subprocess import Process
 from pathlib import Path
 from unittest.mock import Mock
@@ -197,7 +196,7 @@ class TestEmbedded:
             await fleet.until_each(lambda agent: agent.ended, [agent], 30, "not ended")
             assert agent.status == 0
 
-    @pytest.mark.skipif(sys.platform != "linux", reason="needs the ids of the threads")
+    @pytest.mark.linux
     @pytest.mark.parametrize("options", [["--wait"], []], ids=["waiting", "joined"])
     async def test_an_embedded_agent_ends_at_a_signal_that_interrupts_no_call(self, options) -> None:
         (address,) = free_addresses(1)
