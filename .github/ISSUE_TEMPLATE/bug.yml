@@ -26,7 +26,7 @@ body:
     attributes:
       label: Versions
       description: The output of `rapid --version` and `python --version`, and the versions of grpcio and protobuf.
-      placeholder: rapid 0.14.0, Python 3.15.1, grpcio 1.86.1, protobuf 7.37.1
+      placeholder: rapid 0.15.0, Python 3.15.1, grpcio 1.86.1, protobuf 7.37.1
     validations:
       required: true
   - type: input

@@ -53,7 +53,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: shop}
       containers:
         - name: shop
-          image: example.org/rapid-agent:0.15.0
+          image: example.org/rapid-agent:0.16.0.dev0
           command: [tini, --, python, /opt/example/replica.py]
           env:
             - name: POD_IP

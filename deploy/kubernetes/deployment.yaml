@@ -75,7 +75,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: shop}
       containers:
         - name: shop
-          image: example.org/rapid-agent:0.15.0
+          image: example.org/rapid-agent:0.16.0.dev0
           command: [tini, --, uvicorn, "web:app", --app-dir=/opt/example]
           # An empty host includes loopback, to which kubectl port-forward connects.
           args: [--host=, --no-access-log]

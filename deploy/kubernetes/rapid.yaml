@@ -58,7 +58,7 @@ spec:
           secret: {secretName: rapid-secret, defaultMode: 0440}
       containers:
         - name: rapid
-          image: example.org/rapid-agent:0.15.0
+          image: example.org/rapid-agent:0.16.0.dev0
           args:
             - agent
             # where pods have IPv6 addresses only: --listen=[::]:7400 and --admin=[::]:7480
@@ -187,7 +187,7 @@ spec:
           secret: {secretName: rapid-secret, defaultMode: 0440}
       containers:
         - name: application
-          image: example.org/rapid-agent:0.15.0
+          image: example.org/rapid-agent:0.16.0.dev0
           command: [tini, --, python, /opt/example/application.py]
           env:
             - name: POD_IP

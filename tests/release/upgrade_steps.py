@@ -5,33 +5,7 @@ import re
 from scripts.releases import LAST
 from scripts.uv import ROOT
 
-_UNNAMED = [
-    "singleton(cluster, report",
-    "singleton(cluster, place",
-    "singleton(cluster, job",
-    "singleton(member, job",
-    "singleton(stack.enter_context(cluster), job",
-    "shards(cluster, SHARDS, consume",
-    "shards(cluster, shards, run",
-    "shards(cluster, 8, handle_orders, drain=finish",
-    'shards(cluster, ["eu", "us", "asia"], partial(count, db)',
-    'shards(cluster, Placed(path, "shards"), work',
-    'shards(cluster, work, database="shards.sqlite", policy=POLICY',
-]
-EDITS: list[tuple[str, str, str]] = [
-    *(('Pass `name=""`', f"{call})", f'{call}, name="")') for call in _UNNAMED),
-    (
-        "`async with pool.use() as client:`",
-        "print(pool.pick().base_url)",
-        "async with pool.use() as client: print(client.base_url)",
-    ),
-    (
-        "`async with pool.use() as client:`",
-        "return await pool.pick().post",
-        "async with pool.use() as client: return await client.post",
-    ),
-    ('pass `name="http"`', "add_middleware(ShardMiddleware,", 'add_middleware(ShardMiddleware, name="http",'),
-]
+EDITS: list[tuple[str, str, str]] = []
 """For each step that changes the last manual's code: words of the step, the old text and the new text."""
 
 
