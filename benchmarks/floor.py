@@ -21,7 +21,8 @@ import grpc
 
 from benchmarks.output import Result, record
 from benchmarks.paper.plan import FLOOR
-from rapid._member.transport.tls.secret import SERVER_NAME, derive_certificates
+from rapid._member.transport.tls.derivation import derive_certificates
+from rapid._member.transport.tls.secret import SERVER_NAME
 from rapid._tools.bench.addresses import free_addresses
 
 LIMIT = 60

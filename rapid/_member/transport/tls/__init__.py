@@ -16,6 +16,7 @@ from rapid._member.parsing import trim
 from rapid._member.transport.tls import secret as shared
 from rapid.errors import WITHOUT_SSL, TLSError
 lazy from rapid._member.transport.tls.bundle import Bundle
+lazy from rapid._member.transport.tls.derivation import derive_certificates
 
 PEM_LIMIT = 16 << 20
 """The most bytes in a file. A bundle of all public authorities has about 250 kB."""
@@ -274,7 +275,7 @@ def _from_secrets(
         certificate=derived,
         key=derived,
         server_name=shared.SERVER_NAME,
-        material=Material(*shared.derive_certificates(secrets), frozenset([shared.SERVER_NAME])),
+        material=Material(*derive_certificates(secrets), frozenset([shared.SERVER_NAME])),
         file=file,
         fingerprint=fingerprint,
     )
