@@ -113,7 +113,10 @@ def test_a_release_and_the_next_version_are_written_everywhere(tree: Path) -> No
     assert (list(tag.headings(tree)), tag.cited(tree)) == (["Unreleased", "1.3.0", "1.2.0"], "1.3.0")
 
 
-def test_each_release_has_a_commit_a_section_of_the_changelog_and_stored_files() -> None:
+def test_each_release_has_a_commit_and_stored_files_and_the_last_two_have_their_changes() -> None:
     # a release cannot name its own commit: the next version records it
-    assert list(COMMITS) == [version for version in list(tag.headings())[:0:-1] if version != tag.version()]
+    sections = list(tag.headings())[:0:-1]
+    earlier = [version for version in sections if version != tag.version()]
+    assert len(sections) >= 2
+    assert list(COMMITS)[-len(earlier) :] == earlier
     assert set(COMMITS) <= set(find_records("stored.json"))
