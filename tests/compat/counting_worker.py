@@ -1,4 +1,4 @@
-"""A program whose shards count their calls, beside a schedule. It runs with this checkout and with 0.2.0.
+"""A program whose shards count their calls, beside a schedule.
 
 The argument is a JSON object with the arguments of ``rapid.Cluster``. Its ``secret`` and ``witness`` are
 paths of files. SIGTERM ends the program in order.

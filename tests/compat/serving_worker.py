@@ -1,4 +1,4 @@
-"""``counting_worker.py`` with locks, messages and forwarded WebSockets. It runs with 0.3.0 and later.
+"""``counting_worker.py`` with locks, messages and forwarded WebSockets.
 
 The program calls the middleware as an ASGI server does: only the hop between members differs by release.
 """
@@ -160,7 +160,4 @@ async def visit(app, state, room, ending):
 
 
 if __name__ == "__main__":
-    # in these releases, two threads can deadlock in this import
-    if rapid.__version__ in ("0.4.0", "0.5.0", "0.6.0", "0.7.0"):
-        import rapid.transport.calls
     run(use_locks, use_messages, use_websockets, settings=rapid.Settings(lease=LEASE))

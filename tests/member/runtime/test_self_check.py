@@ -69,7 +69,7 @@ def grantor_among(members):
 
 @pytest.fixture
 def without_relays(monkeypatch):
-    """No member relays the grantor's calls around a broken link, as where the others run 0.3.0."""
+    """No member relays the grantor's calls around a broken link."""
     monkeypatch.setattr(Views, "list_relays", lambda *_: [])
 
 

@@ -1,4 +1,4 @@
-"""A plain program with exclusive work that logs each step. It runs with this checkout and with 0.1.0.
+"""A plain program with exclusive work that logs each step.
 
 The argument is a JSON object with the arguments of ``rapid.Cluster``. SIGTERM ends the program in order.
 """

@@ -164,7 +164,6 @@ async def an_evicted_member_continues_alone(network):
 
 
 async def a_member_without_a_witness_clears_nobody(network):
-    """Its answers are those of 0.3.0, which lack the field."""
     old = await network.add(cluster_name="shop")
     address = network.address()
     seeds = discovery.witness(discovery.static([old.endpoint, address]), wait=14)

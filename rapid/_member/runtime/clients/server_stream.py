@@ -91,7 +91,7 @@ class ServerStream:
         if code.name == NO_QUORUM:
             raise NoQuorum(Reason(details))
         if code is grpc.StatusCode.UNIMPLEMENTED:
-            raise Unusable(Reason("it is starting, or its release serves no clients"))
+            raise Unusable(Reason("it is starting, or is no member"))
         if code is not grpc.StatusCode.UNAVAILABLE:
             raise Unusable(read_details(details))
         if (
