@@ -8,6 +8,8 @@ from rapid.protocol.reasons import Cause, Reason
 
 STOPPED = "it was stopped in good order"
 """The details of the gRPC status with which a durable member ends its streams at a planned stop."""
+CLOSING = "it is closing"
+"""The details of the gRPC status with which a member ends its streams otherwise."""
 DISMISSED = "closed to make room for another joiner; the request stands"
 """The details of the gRPC status with which a seed ends the stream of a waiting joiner."""
 TIMED_OUT = Reason("timed out")
