@@ -60,6 +60,8 @@ class ActiveFault:
         """When the fault began. In virtual time, the clock is :attr:`VirtualNetwork.now`."""
         self.ended: float = inf
         """When the fault ended; ``inf`` while it is active."""
+        self.killed: tuple[str, ...] = ()
+        """The addresses of the processes that a stop had to kill, because they outlasted its ``grace``."""
         self._clock, self._undo = clock, undo
 
     def end(self) -> None:

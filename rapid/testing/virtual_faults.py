@@ -1,6 +1,7 @@
 """The methods of a virtual network that inject faults into processes, links and clocks."""
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterable
 from contextvars import Context
 from datetime import datetime
@@ -74,7 +75,7 @@ class VirtualFaults(VirtualHosts):
             grace: Seconds after which a process is killed.
 
         Returns:
-            The fault. Ending it restarts the programs.
+            The fault. Ending it restarts the programs. Assert that its ``killed`` is empty.
         """
         require_positive("grace", grace := require_seconds("grace", grace))
         programs = [self._program(self._host(member)) for member in members]
@@ -87,7 +88,9 @@ class VirtualFaults(VirtualHosts):
                 if not process.is_dead:
                     _, late = await asyncio.wait([self._terminate(program, process)], timeout=grace)
                     if late:
-                        self.note(f"kill {host.machine.name}, which has not ended in {grace:g} s")
+                        fault.killed += (self._address(host),)
+                        text = f"kill {host.machine.name}, which has not ended in {grace:g} s"
+                        self._record(logging.WARNING, text, {})
             finally:
                 # The process may have been killed and restarted meanwhile.
                 if host.process is process and not self._scheduler.has_ended:

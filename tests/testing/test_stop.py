@@ -53,7 +53,7 @@ async def test_only_the_stopped_program_drains_and_then_leaves(network, install,
 
     first, second = [await start(network, seed, app) for _ in range(2)]
     began = network.now
-    await network.stop(first)
+    assert not (await network.stop(first)).killed
     assert drained == [first.endpoint]
     assert 5 < network.now - began < 6
     assert set(seed.view.endpoints) == {seed.endpoint, second.endpoint}
@@ -119,7 +119,7 @@ async def test_a_program_that_does_not_end_is_killed_after_the_grace_period(netw
 
     program = network.launch(main)
     await asyncio.sleep(1)
-    await network.stop(program, grace=5)
+    assert (await network.stop(program, grace=5)).killed == (str(program.endpoint),)
     assert network.now == pytest.approx(6, abs=0.01)
     assert "has not ended in 5 s" in network.timeline()
 
@@ -219,3 +219,44 @@ def test_a_program_that_signals_itself_fails_the_run_and_spares_the_real_process
 async def test_an_async_handler_is_refused_as_by_asyncio(network):
     with pytest.raises(TypeError):
         on_loop(asyncio.Event().wait)
+
+
+@virtual
+async def test_sigint_has_pythons_handler_unless_the_program_sets_another(network):
+    loop = asyncio.get_running_loop()
+    assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
+    assert signal.signal(signal.SIGINT, signal.SIG_DFL) is signal.default_int_handler
+    assert signal.getsignal(signal.SIGINT) is signal.SIG_DFL
+    loop.add_signal_handler(signal.SIGINT, print)
+    loop.remove_signal_handler(signal.SIGINT)
+    assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
+
+
+@pytest.mark.parametrize("start", [launch, add])
+def test_a_failure_shows_each_change_of_metadata_once_and_the_kill_of_a_hung_drain(start):
+    async def app(cluster):
+        on_loop((stop := asyncio.Event()).set)
+        await cluster.update(set={"role": "worker", "zone": "a"})
+        async with rapid.singleton(cluster, idle, name="job"):
+            await stop.wait()
+            await cluster.update(set={"zone": "b"}, remove=["role"])
+            await asyncio.Future()
+
+    async def idle(token):
+        await asyncio.Future()
+
+    async def main(network):
+        seed, other = await network.start(2)
+        hung = await start(network, seed, app)
+        stop = await network.stop(other, hung)
+        assert stop.killed == (str(hung.endpoint),)
+        raise ZeroDivisionError
+
+    with pytest.raises(ZeroDivisionError) as caught:
+        VirtualNetwork().run(main)
+    lines = [line.split(maxsplit=1)[1] for line in caught.value.__notes__[0].splitlines()[1:]]
+    assert [line for line in lines if "metadata" in line or "kill" in line] == [
+        "m3   metadata changed set={'role': 'worker', 'zone': 'a'}",
+        "m3   metadata changed set={'zone': 'b'} removed=role",
+        "test WARNING: kill m3, which has not ended in 30 s",
+    ]

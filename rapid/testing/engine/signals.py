@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from importlib import import_module
-from signal import SIG_DFL, Signals
+from signal import SIG_DFL, SIGINT, Signals, default_int_handler
 from typing import Any
 from unittest.mock import patch
 
@@ -25,7 +25,9 @@ def patching_signals() -> Iterator[None]:
 
     def get_handler(number: int, /) -> object:
         process: Any = environment()
-        return process.handlers.get(Signals(number), SIG_DFL) if process.is_virtual else get_real(number)
+        if not process.is_virtual:
+            return get_real(number)
+        return process.handlers.get(Signals(number), default_int_handler if number == SIGINT else SIG_DFL)
 
     def set_handler(number: int, handler: object, /) -> object:
         process: Any = environment()
