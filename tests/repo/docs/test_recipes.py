@@ -1,6 +1,9 @@
 """What the recipes define for web servers and workers does what the page says."""
 
 import asyncio
+import os
+import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -124,6 +127,19 @@ def test_a_member_that_is_stopped_finishes_its_jobs_before_it_leaves(
     assert printed[-2:] == [f"draining since view {updated.view.version}", "all jobs are done"]
 
 
+def test_the_draining_program_ends_at_a_sigterm_during_its_join(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent_seed:
+        silent_seed.settimeout(40)
+        variables = {
+            "RAPID_LISTEN": "127.0.0.1:0",
+            "RAPID_SEEDS": f"127.0.0.1:{silent_seed.getsockname()[1]}",
+        }
+        command = [sys.executable, tmp_path / "drain.py"]
+        with subprocess.Popen(command, env=os.environ | variables) as member, silent_seed.accept()[0]:
+            member.terminate()
+            assert member.wait(50) == -signal.SIGTERM  # and not by the join's timeout
+
+
 @rapid.testing.virtual
 async def test_the_draining_program_finishes_each_job_in_a_rollout(
     network: rapid.testing.VirtualNetwork, monkeypatch: pytest.MonkeyPatch
@@ -147,6 +163,7 @@ async def test_the_draining_program_finishes_each_job_in_a_rollout(
         assert (first, second) == ("draining since view", "all jobs are done")
         assert 0 < ended - began <= 1
         assert worker.endpoint not in observer.view
+        assert not stop.killed
         stop.end()
     assert "failed=" not in network.timeline()
 
