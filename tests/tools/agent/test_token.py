@@ -4,6 +4,7 @@ import asyncio
 import base64
 import os
 import random
+import string
 import textwrap
 from itertools import count
 
@@ -16,7 +17,6 @@ from rapid._tools.agent.admin_access import AdminAccess
 from rapid._tools.agent.agent_config import configured
 from rapid._tools.agent.service import AgentService
 from rapid.cli import main
-from rapid.integrations import admin_token
 from rapid.integrations.admin_token import FILE_VARIABLE, VARIABLE, Tokens, choose_token
 from tests.support.waiting import until
 
@@ -26,7 +26,8 @@ from .test_admin import ask
 PLACEHOLDERS = [
     *("$(openssl rand -hex 16)", "$(pw)", "`openssl rand -hex 16`", "${T}", "${T:-}", "prod-${T}", "$T"),
     *("{{ token }}", "{{.T}}", "${{ secrets.T }}", '"{{ t }}"', "'$TOKEN'", "<no value>", "<nil>", "null"),
-    *('""', "''", '" "', "'\"\"'"),
+    *('""', "''", '" "', "'\"\"'", "#", "# fill in", "<your-token>", "$(<token)", "{{lookup('password')}}"),
+    *("${A:-${B}}", "${A}-${B}", "${{secrets.T}}", "PROD_$(T)", "k8s-{{.T}}-1", "Prod-{{ t | b64enc }}"),
 ]
 BYTES = random.Random(1).randbytes(128)
 HEX = BYTES[:16].hex()
@@ -41,21 +42,13 @@ def wrap(text, width):
 
 
 NOT_TOKENS = {
-    "wrapped": [
-        *(wrap(encode(size), width) for size in (60, 64, 96, 128) for width in (64, 76)),
+    "several lines": [
+        *(wrap(encode(size), width) for size in (60, 64, 96, 128) for width in (40, 64, 76)),
         *(wrap(BYTES[:size].hex(), 60) for size in (32, 48, 60)),
-    ],
-    "heading or a part": [
-        *(f"{heading}\n{HEX}" for heading in ("token", "RAPID_ADMIN_TOKEN", "2027-01-01", "production\n")),
-        f"{HEX}\nEOF",
-        wrap(encode(32), 40),
         wrap(BYTES[:40].hex(), 64),
-    ],
-    "other text": [
-        *(f"{heading}\n{HEX}" for heading in ("Token:", "[admin]", "---", "=" * 32, "// rotated")),
-        f"The admin token of the production cluster\n{HEX}",
-        *(f"{name}{HEX}" for name in ("TOKEN=", "export TOKEN=", "token: ", "token = ", "Bearer ", "- ")),
-        *(f"{HEX} # old", f"{HEX} {HEX}", f'"{HEX}"', f'{{"token":"{HEX}"}}', "TOKEN=", "Admin token"),
+        *(f"{heading}\n{HEX}" for heading in ("token", "2027-01-01", "production\n", "[admin]", "=" * 32)),
+        *(f"{heading}\n{HEX}" for heading in ("Production-Admin-Token-2027-01-10", "The admin token")),
+        *(f"{HEX}\n{line}" for line in ("EOF", f"TOKEN={HEX}", f"{HEX} # old", f'"{HEX}"', encode(32))),
     ],
     "encrypted": [
         f"-----BEGIN AGE ENCRYPTED FILE-----\n{wrap(encode(96), 64)}-----END AGE ENCRYPTED FILE-----\n",
@@ -68,7 +61,6 @@ NOT_TOKENS = {
 
 @pytest.fixture
 def file(tmp_path, monkeypatch):
-    monkeypatch.setattr(admin_token, "REREAD", 0.0)
     monkeypatch.setenv(FILE_VARIABLE, str(path := tmp_path / "token"))
     return path
 
@@ -86,33 +78,76 @@ def test_a_placeholder_is_no_token(text, file, monkeypatch):
         AgentService(configured({"listen": "127.0.0.1:0", "admin": "0"}, None), print)
 
 
-@pytest.mark.parametrize("text", ["key", "q2+/Zw==", "a$b(c){d}<e>'f", "two words"])
-def test_a_password_is_a_token(text):
-    assert choose_token(text).accept(text)
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("key", "q2+/Zw==", "a$b(c){d}<e>'f", "two words", "Vn3k:Qw8.pT2-yLc6RfA", "a=b", '"quoted"', "[x]"),
+        *("#k7!Rw2&pQ", "q!$(7Zr%)Lw2", "${Rw2pQ7kLm9x!Tz", "{{Rw2pQ7kLm9x}Tz", "<k7!Rw2&pQ>", encode(48)),
+    ],
+    ids=count(),
+)
+def test_a_file_with_one_line_holds_the_same_token_as_the_variable(text, file):
+    file.write_text(f"\n{text}\n\n")
+    assert choose_token(text).values == choose_token(None).values == [text]
 
 
-def test_a_replaced_file_takes_effect_unless_it_is_unusable(file):
-    file.write_bytes(b"\xef\xbb\xbf# rotated\r\nold\r\n")
+@pytest.mark.parametrize(
+    ("symbols", "length"),
+    [(".,:-_", 20), ("!@#$%&*()-_=+[]{}<>:?", 16), ("!@#$%&*()-_=+[]{}<>:?", 32), ("", 8), ("-_", 43)],
+    ids=["ansible", "terraform", "terraform long", "pwgen", "token_urlsafe"],
+)
+def test_no_generated_password_is_refused(symbols, length):
+    draw = random.Random(1).choices
+    for _ in range(1000):
+        password = "".join(draw(string.ascii_letters + string.digits + symbols, k=length))
+        assert choose_token(password).accept(password)
+
+
+def test_a_replaced_file_takes_effect_at_the_next_request(file):
+    old, new = HEX, BYTES[:32].hex()
+    file.write_text(f"# rotated\n{old}\n", "utf-8-sig", newline="\r\n")
     tokens = choose_token(None)
 
     def accepted():
-        return [one for one in ("old", "new", "", "# rotated", "${T}") if tokens.accept(one)]
+        return [token for token in (old, new, "", "# rotated", "${T}") if tokens.accept(token)]
 
-    assert accepted() == ["old"]
-    file.write_text("new\nold\n")
-    assert accepted() == ["old", "new"]
-    file.write_text("new")
-    assert accepted() == ["new"]
+    assert accepted() == [old]
+    file.write_text(f"{new}\n{old}\n")
+    assert accepted() == [old, new]
+    file.write_text(f"{new}\n#{old}\n")
+    assert accepted() == [new]
     file.write_text("${T}")
     with capture_logs() as logged:
-        assert accepted() == ["new"]
-    assert [one["event"] for one in logged] == ["admin token rejected"]
+        assert accepted() == []
+    assert [entry["event"] for entry in logged] == ["admin token rejected"]
+
+
+def test_a_refused_file_keeps_only_the_previous_tokens_that_it_still_lists(file):
+    file.write_text("old")
+    tokens = choose_token(None)
+    file.write_text("new\nold\n")
+    assert (tokens.accept("old"), tokens.accept("new")) == (True, False)
+    file.write_text("new\nnewer\n")
+    assert not tokens.accept("old")
+
+
+@pytest.mark.parametrize(
+    "content",
+    [b"\xff", "new".encode("utf-16"), b"k" * 70_000, None],
+    ids=["latin", "wide", "large", "folder"],
+)
+def test_an_unreadable_file_revokes_its_tokens(file, content):
+    file.write_text("old")
+    tokens = choose_token(None)
+    file.unlink()
+    file.mkdir() if content is None else file.write_bytes(content)
+    assert not tokens.accept("old")
 
 
 @pytest.mark.parametrize(
     "text", [None, "", " \r\n", f"# {HEX}\n"], ids=["deleted", "empty", "blank", "commented out"]
 )
-def test_a_deleted_or_emptied_file_revokes_its_tokens_until_they_return(file, monkeypatch, text):
+def test_a_deleted_or_emptied_file_revokes_its_tokens_until_they_return(file, text):
     file.write_text(HEX)
     tokens = choose_token(None)
     file.unlink() if text is None else file.write_text(text)
@@ -121,7 +156,6 @@ def test_a_deleted_or_emptied_file_revokes_its_tokens_until_they_return(file, mo
     assert [(entry["event"], entry["consequence"]) for entry in logged] == [
         ("admin token rejected", "no token is valid")
     ]
-    monkeypatch.setattr(admin_token, "REREAD", 3600.0)
     file.write_text(HEX)
     assert tokens.accept(HEX)
 
@@ -139,7 +173,7 @@ def test_a_file_with_anything_but_tokens_is_refused_at_the_start_and_at_a_reload
     assert HEX not in str(caught.value)
     with capture_logs() as logged:
         assert not any(map(tokens.accept, text.split("\n")))
-        assert tokens.accept("previous")
+        assert not tokens.accept("previous")
     assert [entry["reason"] for entry in logged] == [caught.value.problem]
 
 
@@ -147,17 +181,13 @@ def test_a_file_with_anything_but_tokens_is_refused_at_the_start_and_at_a_reload
     "lines",
     [
         [HEX],
-        ["a$b(c){d}<e>'f"],
-        [encode(64)],
-        [encode(16), encode(17)],
-        [BYTES[:32].hex(), HEX],
-        [HEX, encode(32), "0b7e7dee-87b6-4d0c-9c3b-2f5a8e1d6c44"],
-        [encode(64), encode(65)],
-        ["# new", encode(48), "", BYTES[:32].hex(), "  # old", HEX],
+        ["# production", "a$b(c){d}<e>'f"],
+        [BYTES[:32].hex(), HEX.upper()],
+        ["# new", BYTES[:32].hex(), "", "  # old", HEX],
     ],
     ids=count(),
 )
-def test_a_file_may_hold_tokens_of_several_kinds(file, lines):
+def test_a_file_may_hold_comments_and_several_tokens(file, lines):
     file.write_text("\n".join(lines), "utf-8-sig", newline="\r\n")
     assert choose_token(None).values == [line for line in lines if line and "# " not in line]
 
@@ -174,7 +204,7 @@ def test_a_pipe_is_read_once(file):
 
 @pytest.mark.parametrize(
     "content",
-    [None, b"", b"# key\n", b"RAPID_ADMIN_TOKEN=key", "key".encode("utf-16"), b"k" * 70_000],
+    [None, b"", b"# key\n", b"#old\n#older", "key".encode("utf-16"), b"k" * 70_000],
     ids=range(6),
 )
 def test_an_unusable_file_is_refused(file, content):

@@ -26,6 +26,8 @@ _WRAPPING = "\"'`[]\u201c\u201d\u2018\u2019"
 """Quotation marks and list brackets, which ``docker --env-file`` and templates leave around a value."""
 _ENCODED = r"[\w+/=-]*"
 """Hexadecimal digits or Base64."""
+_UNEXPANDED = rb"(\$\{|\$\(|\{\{)[\w.:/{-]{8}"
+"""The beginning of a variable or a command that no shell or template has replaced."""
 
 
 def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
@@ -33,7 +35,7 @@ def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
     secrets = [secret for value in values for secret in _split(field, value)]
     for number, secret in enumerate(secrets, 1):
         which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
-        if is_reference(secret.decode("latin-1")):
+        if is_reference(secret.decode("latin-1")) or re.match(_UNEXPANDED, secret):
             raise TLSError(field, f"{which} is a path or an unresolved reference, not a secret; {ADVICE}")
         if weakness := find_weakness(secret) or find_pattern(secret):
             separators = (
