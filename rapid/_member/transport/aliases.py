@@ -6,9 +6,9 @@ same process has answered many times.
 """
 
 from collections import Counter
-from dataclasses import dataclass
 
 from rapid._base.log import log
+from rapid._base.values import record
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import JoinReply, JoinStatus, Message, ProbeAck
@@ -20,7 +20,7 @@ REMEMBERED = 256
 BALANCED = "an address leads to several processes"
 
 
-@dataclass(slots=True)
+@record
 class _Alias:
     responder: Endpoint
     previous: Endpoint | None = None

@@ -1,8 +1,8 @@
 """Runs the application's health check for evicted processes, before they ask for admission again."""
 
-from dataclasses import dataclass
 from math import inf
 
+from rapid._base.values import record
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.context import Context
@@ -13,7 +13,7 @@ APPLICANTS = 64
 """The most processes whose results are kept."""
 
 
-@dataclass(slots=True)
+@record
 class _Result:
     passed: bool = False
     awaited_until: float = -inf
