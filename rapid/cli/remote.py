@@ -1,22 +1,22 @@
 """A client of the admin endpoint of an agent or an application, for the commands that use one."""
 
 import argparse
-import http.client
 import json
 import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from http.client import HTTPException, HTTPResponse, IncompleteRead
 from typing import Any, Never
-from urllib.parse import quote
+lazy import http.client
+lazy from http.client import HTTPException, HTTPResponse, IncompleteRead
+lazy from urllib.parse import quote
 
 from rapid._member.parsing import trim
 from rapid._tools.agent.address import ADMIN, admin_url
 from rapid.cli.failure import fail
 from rapid.errors import WITHOUT_SSL, EndpointError, RapidError, SettingsError
-from rapid.integrations import admin_token
 from rapid.overlay.member import Endpoint
+lazy from rapid.integrations import admin_token
 
 VARIABLE = "RAPID_ADMIN"
 ANSWER_TIMEOUT = 10.0
@@ -27,7 +27,8 @@ EXIT_STATUS = (
     "Exit status: 0 on success, 1 when the agent rejected the request or failed, 2 for bad arguments, 3 when"
     " no agent answers."
 )
-_TOKEN_VARIABLES = admin_token.VARIABLE, admin_token.FILE_VARIABLE
+_TOKEN_VARIABLES = "RAPID_ADMIN_TOKEN", "RAPID_ADMIN_TOKEN_FILE"
+"""Those that ``admin_token`` reads. Its package imports ``Cluster``, which would double a command's time."""
 _ROUTE = (
     r"/(members|verdict|views?|work|locks|schedules(/reset|/delete)?|placement|alerts|why|events|counters|metrics"
     r"|targets|livez|readyz|update|leave|release-seat|force-new-cluster)$"
