@@ -10,7 +10,7 @@ from typing import Any, override
 
 from rapid._base.grpc_import import grpc
 from rapid._member.transport.grpc_options import Options
-from rapid._member.transport.transport import virtual_hosts
+from rapid._member.transport.virtual import virtual_hosts
 from rapid.overlay.member import Endpoint
 from rapid.testing.streams import EOF, Server, Stream
 

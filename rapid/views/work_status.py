@@ -2,12 +2,13 @@
 
 from dataclasses import dataclass
 
-from rapid._base.values import public_value
+from rapid._base.values import named_in, public_value
 
 SAMPLE = 100
 """The most items that a status names."""
 
 
+@named_in("rapid")
 @public_value
 @dataclass(frozen=True, slots=True)
 class WorkStatus:

@@ -12,7 +12,7 @@ import pytest
 
 import rapid
 import rapid.blocking
-from rapid._member.transport.transport import virtual_hosts
+from rapid._member.transport.virtual import virtual_hosts
 from rapid.testing import Network
 from tests.member.transport.authority import CertificateAuthority
 

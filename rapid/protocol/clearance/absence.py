@@ -14,16 +14,16 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.clearance.embargo import embargo_time, tolerated_delay
 from rapid.protocol.clearance.node_context import NodeContext
-from rapid.protocol.clearance.witness import Witness
 from rapid.protocol.lease.drift import at_most
 from rapid.protocol.messages import ProbeAck
+lazy from rapid.protocol.clearance.witness import Witness
 
 QUESTIONS = 3
 """How often the founder is probed, one ``probe_timeout`` apart."""
 
 
 class _Context(NodeContext, Protocol):
-    witness: Witness | None
+    witness: "Witness | None"  # noqa: UP037 - Protocol evaluates this, which would load it for every member
 
 
 class Absence:

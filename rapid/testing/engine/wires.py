@@ -9,7 +9,7 @@ from random import Random
 from typing import Any, Protocol
 
 from rapid._member.transport.grpc_options import Options
-from rapid._member.transport.transport import virtual_hosts
+from rapid._member.transport.virtual import virtual_hosts
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.testing.engine.process import Machine, Process
