@@ -127,6 +127,23 @@ def test_a_killed_parent_delays_nobody(size):
     assert time_change(world, "update", world.newest.voters[0], besides=[killed]) < 0.05
 
 
+@pytest.mark.first_case
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_root_that_is_killed_after_its_proposal_is_removed_as_fast_as_at_other_times(change):
+    world, killed_at = start(23), []
+    root, *others, last = world.newest.voters
+
+    def kill(sender, message):
+        if isinstance(message, GossipBatch) and message.proposals and sender in others and not killed_at:
+            killed_at.append(world.now)
+            world.after(0, lambda: world.crash(root))
+
+    world.watch(kill)
+    CHANGES[change](world, last)
+    assert world.run_until(lambda: not any(root in world.view_of(one) for one in others), 5.0)
+    assert world.now - killed_at[0] < 1.0
+
+
 def test_the_members_count_the_votes_themselves_if_the_root_falls_silent_after_its_proposal():
     world = start(12)
     root, *others = world.newest.voters
