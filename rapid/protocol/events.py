@@ -150,7 +150,7 @@ class OtherClusterFound:
     - If the member is a durable voter without a quorum, and most voters are durable, so its peers may still
       return, it stays.
     - If the clusters have the same name, and ``merge`` is not False, it moves.
-    - If the member is alone, or its cluster has ended or still waits for its seeds, it moves.
+    - If the member is alone, or its cluster has ended or has never been allowed to work, it moves.
     - If the member is a voter that finds the other cluster just after a suspension or a lost quorum, it
       moves.
     - If the member joined less than 20 s ago, not counting start-up grace periods or time in which the other

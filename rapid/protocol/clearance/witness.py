@@ -21,6 +21,7 @@ from math import inf
 from typing import NamedTuple, Protocol
 
 from rapid.consensus.quorum import classic_quorum
+from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, is_durable
 from rapid.protocol.clearance.embargo import tolerated_delay
@@ -43,6 +44,8 @@ NAMED = 5
 """The most silent addresses that ``obstacle`` names."""
 SILENCE = 2
 """After how many tolerated delays a cleared member names a listed address that does not answer."""
+REMEMBERED = 16
+"""How many clusters are remembered to have had clearance."""
 SEARCHING = "the witness is still searching for other releases"
 
 
@@ -89,6 +92,8 @@ class Witness:
         self._may_resume = False
         """Whether only a lapse has ended the clearance, so that a search for siblings can restore it."""
         self._had_claim = False
+        self._established = BoundedDict[ClusterId, None](REMEMBERED)
+        """The clusters that have had clearance, as this process has found itself or heard from a member."""
         self._vouched: dict[ClusterId, float] = {}
         """The clusters in which a cleared member has answered, with the time of the question."""
         self._voucher = context.me
@@ -136,8 +141,12 @@ class Witness:
 
     @property
     def is_newcomer(self) -> bool:
-        """Whether this process has never had clearance, and so knows of no work in its cluster."""
-        return not (self._had_claim or self.has_claim)
+        """Whether no member is known to have had clearance in this cluster.
+
+        Members that disagreed on this would rank their cluster differently, and move back and forth.
+        """
+        view = self._context.configuration
+        return not (self.has_claim or (view is not None and view.cluster_id in self._established))
 
     @property
     def has_ended(self) -> bool:
@@ -244,6 +253,8 @@ class Witness:
     def on_ack(self, ack: ProbeAck, now: float) -> None:
         """Handle an answer to a probe, after the cluster of its sender was ranked."""
         self._closed_since.pop(ack.sender, None)
+        if ack.size and ack.cluster_id is not None and not ack.cluster_is_recent:
+            self._established[ack.cluster_id] = None
         if ack.sender_is_cleared and ack.sender in (self._context.configuration or ()):
             self._voucher = ack.sender
         if (address := self._questions.pop(ack.sequence, None)) is None:
@@ -273,12 +284,12 @@ class Witness:
         assert view is not None, "it has entered a cluster"
         if before is not None and before.cluster_id != view.cluster_id:
             self._report_recovery(before)
-        self._had_claim |= self.has_claim
+        self._remember_claim(before)
         self._is_cleared, self._may_resume = self._is_vouched(view, now), False
 
     def revoke(self) -> None:
         """Withdraw this member's permission to grant leases, because another cluster may work by now."""
-        self._had_claim |= self.has_claim
+        self._remember_claim(self._context.configuration)
         self._is_cleared = self._may_resume = False
         self._vouched.clear()
         self._questions.clear()
@@ -303,6 +314,10 @@ class Witness:
         if not self._is_cleared and context.configuration is not None:
             self.siblings.ask(now)
         self._seek_clearance(now)
+
+    def _remember_claim(self, view: Configuration | None) -> None:
+        if self.has_claim and view is not None:
+            self._had_claim, self._established[view.cluster_id] = True, None
 
     def _suspend(self) -> None:
         """Pause lease grants after a gap in the look-ups, during which the platform kept listing this member.

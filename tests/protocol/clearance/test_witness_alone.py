@@ -580,3 +580,24 @@ def test_they_do_not_pause_if_half_of_the_voters_seem_to_be_gone(sign):
     replica.witness.on_list(listed, 2.0, 2.0, Details(crashed=frozenset(gone * (sign == "crashed"))))
     replica.read()
     assert set(replica.asked) == set(others)
+
+
+@pytest.mark.parametrize("is_recent", [True, False])
+def test_a_member_without_clearance_ranks_its_cluster_as_its_fellows_do(is_recent):
+    me = Replica()
+    me.lists(at(1), at(2))
+    me.hears(at(1), cluster_is_recent=is_recent)
+    assert not me.is_cleared
+    assert me.context.summary().recent is is_recent
+
+
+def test_clearance_raises_the_rank_only_of_the_cluster_that_had_it():
+    me = Replica()
+    me.lists(at(1), at(2), times=INFORMED)
+    for other in at(1), at(2):
+        me.hears(other, cluster_is_recent=True)
+    assert me.is_cleared
+    me.witness.revoke()
+    assert not me.context.summary().recent
+    me.enter(ELSEWHERE, me.members.values())
+    assert me.context.summary().recent

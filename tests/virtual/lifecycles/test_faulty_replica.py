@@ -121,26 +121,55 @@ async def test_the_two_clusters_merge_when_the_network_is_repaired(network):
 
 
 @pytest.mark.first_case
+@pytest.mark.parametrize("name", ["", "shop"], ids=["unnamed", "named"])
 @pytest.mark.parametrize("is_current", [True, False], ids=["api", "dns"])
 @pytest.mark.parametrize("first", [0, 4], ids=["lowest addresses", "highest addresses"])
 @virtual
 async def test_new_replicas_behind_a_partition_join_the_working_cluster_although_they_are_more(
-    network, first, is_current
+    network, first, is_current, name
 ):
     service = Service(network, 7, is_current=is_current)
     old = service.listed = service.addresses[first : first + 3]
     new = [address for address in service.addresses if address not in old]
-    service.launch(old)
+    service.launch(old, cluster_name=name)
     await network.until(lambda: service.workers, 30)
     cluster_id, fault = service.members[old[0]].view.cluster_id, network.partition(old, new)
     service.listed = service.addresses
-    service.launch(new)
+    service.launch(new, cluster_name=name)
     await service.until_formed(new, 30)
     await asyncio.sleep(30)
     fault.end()
     await service.until_formed(service.addresses, 60)
     assert service.members[new[0]].view.cluster_id == cluster_id
     assert not any(service.members[address].stats["outranked"] for address in old)
+    assert not service.was_doubled
+
+
+@pytest.mark.slow
+@virtual
+async def test_evicted_members_that_have_joined_the_new_replicas_return_with_them(network):
+    service = Service(network, 9)
+    old, evicted, new = service.addresses[:2], service.addresses[2:4], service.addresses[4:]
+    service.listed = old + evicted
+    service.launch(service.listed, cluster_name="")
+    await network.until(lambda: service.workers, 30)
+    cluster_id, faults = service.members[old[0]].view.cluster_id, []
+    for address in evicted:
+        with network.isolate(address):
+            await asyncio.sleep(10)
+        member = service.members[address]
+        await network.until(lambda member=member: member.status.state is rapid.MemberState.EVICTED, 10)
+        faults.append(network.isolate(address))
+    with network.partition(old, evicted + new):
+        service.listed = service.addresses
+        service.launch(new, cluster_name="")
+        await service.until_formed(new, 30)
+        for fault in faults:
+            fault.end()
+        await service.until_formed(evicted + new, 90)
+        await asyncio.sleep(40)
+    await service.until_formed(service.addresses, 60)
+    assert service.members[new[0]].view.cluster_id == cluster_id
     assert not service.was_doubled
 
 
