@@ -3,7 +3,7 @@
 from math import nan
 from pathlib import Path
 
-lazy from matplotlib import rc_context
+lazy from matplotlib import rc_context, rcdefaults
 lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 
@@ -140,6 +140,7 @@ def _set_axis(panel: Axes, values: list[int], label: str = "members", base: int 
 
 def _create_figure(width: float = 1, height: float = 1) -> Figure:
     try:
+        rcdefaults()  # a user's matplotlibrc would change the plot, and may even need LaTeX
         return Figure(figsize=(width, height), layout="constrained")
     except ImportError as absent:
         raise RapidError("a plot needs matplotlib: pip install 'rapid-membership[analysis]'") from absent

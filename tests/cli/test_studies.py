@@ -154,6 +154,15 @@ def test_plot(study: str, rapid_simulate: Run, tmp_path: Path) -> None:
     assert first.read_bytes() == again.read_bytes()
 
 
+@pytest.mark.slow
+def test_a_plot_ignores_the_users_style(rapid_simulate: Run, tmp_path: Path) -> None:
+    plain, styled = tmp_path / "plain.svg", tmp_path / "styled.svg"
+    assert rapid_simulate("costs", *SMALL["costs"], "--plot", str(plain))[0] == 0
+    with pytest.importorskip("matplotlib").rc_context({"text.usetex": True, "font.size": 30}):
+        assert rapid_simulate("costs", *SMALL["costs"], "--plot", str(styled))[0] == 0
+    assert styled.read_bytes() == plain.read_bytes()
+
+
 @ALL
 def test_a_plot_that_cannot_be_is_refused_before_the_work(
     study: str, rapid_simulate: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

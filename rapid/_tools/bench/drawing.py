@@ -6,7 +6,7 @@ from pathlib import Path
 from textwrap import fill
 from typing import Any
 
-lazy from matplotlib import rc_context
+lazy from matplotlib import rc_context, rcdefaults
 lazy from matplotlib.figure import Figure
 
 from rapid._tools.bench.results import is_disturbed
@@ -34,8 +34,9 @@ class Plot:
 
 
 def create_figure(width: float, height: float) -> Figure:
-    """Return an empty figure of this size in inches."""
+    """Return an empty figure of this size in inches, and reset this process to matplotlib's own style."""
     try:
+        rcdefaults()  # the layout assumes them, and a user's matplotlibrc may even need LaTeX
         return Figure(figsize=(width, height), layout="constrained")
     except ImportError as absent:
         raise MissingExtraError("a report", "bench", "matplotlib") from absent

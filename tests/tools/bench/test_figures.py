@@ -189,5 +189,21 @@ def test_no_labels_overlap(store, monkeypatch, sizes, first, last):
     assert not [(a, b) for a, b in pairs if a.get_window_extent().padded(1).overlaps(b.get_window_extent())]
 
 
+@pytest.mark.slow
+def test_a_report_ignores_the_users_matplotlibrc(tmp_path):
+    def write(name, style):
+        (folder := tmp_path / name).mkdir()
+        (folder / "matplotlibrc").write_text(style)
+        command = "bench", "report", tmp_path / "db", "--out", folder, "--pdf"
+        run_python("-m", "rapid", *map(str, command), cwd=folder, check=True)
+        return {file.name: file.read_bytes() for file in folder.rglob("*") if file.suffix in (".svg", ".pdf")}
+
+    with Store(tmp_path / "db") as store:
+        store.session(ORIGIN)
+        bootstrap(store, "rapid", 3)
+    style = "text.usetex: True\nfont.size: 30\nsavefig.bbox: tight\naxes.facecolor: black\n"
+    assert write("styled", style) == write("plain", "") != {}
+
+
 def test_the_command_loads_without_matplotlib():
     run_python("-c", "import sys; sys.modules['matplotlib'] = None; import rapid.cli.bench", check=True)
