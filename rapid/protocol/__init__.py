@@ -35,14 +35,30 @@ Consensus (section 4.3):
 9. ``transitions.settle`` applies the decided cut, and ``transitions.install`` starts a new ``Epoch`` for the
    resulting configuration. The runtime publishes that configuration as the next view.
 
-Joins, leaves and updates of metadata are alerts too, and take the same path from step 3.
+From a planned change to the next view
+--------------------------------------
+
+Joins, leaves and updates of metadata are *planned* changes. If all members vote, these changes skip the
+gossip, and use a tree whose *root* is the first voter. Only the root counts all alerts and votes.
+
+1. The member that leaves or updates calls ``Epoch.alert`` about itself. For a join, the observers do.
+2. ``Convergecast.wake`` forwards the alert towards the root.
+3. At the root, ``Proposer.choose`` picks the cut, and ``Branch.pass_on`` sends that proposal down the tree.
+4. Each member votes for the proposal. ``Branch.add`` holds the votes until the member's children have
+   answered, and ``Branch.wake`` sends them to its parent in one message.
+5. The root's ``Instance.add_vote`` decides the cut. ``Membership.announce`` sends the decision down the tree,
+   and each member calls ``transitions.install``.
+
+If the tree stalls, the members fall back to gossip, and each counts the votes itself. Above
+``full_mesh_limit`` members, reports of failures also go to the root first (``epoch/convergecast.py``). A
+cluster with non-voters has no tree: its voters gossip every change, and tell the others the decision.
 
 The states of a node
 --------------------
 
 - ``New``: it has not started.
 - ``Joining``: it asks its seeds for admission, or founds a cluster.
-- ``Membership``: it is a member. The path above runs only in this state.
+- ``Membership``: it is a member. The paths above run only in this state.
 - ``Rejoining``: it was evicted, and joins again when its links work.
 - ``Departing``: its leave is decided, and it waits until another member knows the decision.
 - ``Closed``: it has left or given up.

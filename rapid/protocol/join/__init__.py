@@ -1,14 +1,17 @@
 """The joiner's side of joining, at the start or after an eviction (paper section 4.1).
 
-A join takes five messages:
+Besides probes, a join takes these messages:
 
 1. ``JoinRequest``: the joiner asks a seed.
 2. ``JoinReply``: the seed names the view's version, and the joiner's K temporary observers.
 3. ``ObserveRequest``: the joiner asks them to report it. The seed forwards the request, which saves the
    joiner K connections.
-4. ``GossipBatch``: each observer probes the joiner, and reports it UP. Cut detection and consensus treat
-   these alerts like those of a failure.
-5. ``Snapshot``: the first observer sends the joiner the view that contains it.
+4. ``GossipBatch``: each observer probes the joiner, and reports it UP. The alerts, the proposal and the votes
+   travel as a planned change (:mod:`rapid.protocol`): along a tree, if all members vote.
+5. ``Decided``: the members pass on the decision.
+6. ``Snapshot``: the first observer sends the joiner the view that contains it.
+7. ``Admitted``: if the seed is not that observer, it sends the view's version. The joiner can then request a
+   snapshot that fails to arrive.
 
 If another view comes first, the joiner gets a new ``JoinReply``, and goes on with step 3.
 
