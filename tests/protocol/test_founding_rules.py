@@ -48,3 +48,9 @@ def test_a_process_founds_exactly_when_the_manual_says():
 )
 def test_of_two_address_families_only_the_larger_counts(others, own, count):
     assert count_hosts(*([Endpoint(host, 1) for host in hosts] for hosts in (others, own))) == count
+
+
+@pytest.mark.parametrize(("majority", "count"), [(1, 4), (2, 4), (3, 5), (4, 6), (9, 6)])
+def test_a_given_majority_raises_the_count_up_to_all_addresses(majority, count):
+    others = [Endpoint(host, 1) for host in ("10.0.0.2", "10.0.0.3", "10.0.0.4", "::5", "::6")]
+    assert count_hosts(others, [Endpoint("10.0.0.1", 1), Endpoint("::1", 1)], majority) == count

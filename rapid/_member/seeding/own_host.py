@@ -2,7 +2,7 @@
 
 import socket
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 
 from rapid._member.parsing import is_loopback, parse_ip
@@ -84,6 +84,17 @@ def is_local(host: str) -> bool:
             return "." in bound or unbound.getsockname()[0] == bound
     except OSError:
         return False
+
+
+def count_own_duplicates(seeds: Collection[Endpoint]) -> int:
+    """Count the ports at which these seeds list this machine with both an IPv4 and an IPv6 address.
+
+    Nothing shows the duplicates of other hosts. Without its own, a list has fewer than two entries for each
+    host, so all hosts together are a majority of it.
+    """
+    ports = {seed.port for seed in seeds if ":" in seed.host and is_local(seed.host)}
+    ipv4 = (seed for seed in seeds if seed.port in ports and is_address(seed.host) and ":" not in seed.host)
+    return len({seed.port for seed in ipv4 if is_local(seed.host)})
 
 
 async def resolve_host(host: str, look_up: LookUp | None = None) -> list[str]:

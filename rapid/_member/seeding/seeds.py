@@ -30,7 +30,7 @@ from rapid._base.system.paths import get_directory
 from rapid._base.values import named_in
 from rapid._member.parsing import normalize_address
 from rapid._member.process.clock import clock
-from rapid._member.seeding.own_host import Listener, is_local, is_own_name
+from rapid._member.seeding.own_host import Listener, count_own_duplicates, is_local, is_own_name
 from rapid._member.seeding.own_host import is_wildcard as is_wildcard
 from rapid._member.transport import resolver
 from rapid._member.transport.resolver import LookUp, explain_delay, explained, is_address
@@ -193,7 +193,8 @@ def count_majority(provider: SeedProvider | None) -> int:
     if provider is None:
         return 1
     if isinstance(provider, _StaticProvider) and not provider.is_changing:
-        return classic_quorum(len(set(map(normalize_address, provider.seeds))))
+        seeds = set(map(normalize_address, provider.seeds))
+        return classic_quorum(len(seeds) - count_own_duplicates(seeds))
     raise SettingsError(
         "bootstrap_expect",
         "missing; seeds that are looked up may be incomplete, so processes could found separate clusters;"

@@ -60,15 +60,6 @@ class Gathering:
         most = needed if ended is None else len(self._find_seeds(ended))
         self._context.embargo.awaited_seeds = min(needed, most)
 
-    def count_implied(self, addresses: int, *, wins_ties: bool) -> int:
-        """Return how many seeds are most of a fixed list; 0 if the application has given its own number.
-
-        By default each entry is a host, of which ``count_hosts`` finds too few if the list mixes IPv4-only
-        and IPv6-only entries. Names may have more ``addresses`` than the list has entries.
-        """
-        options = self._context.options
-        return min(options.bootstrap_expect, (addresses - wins_ties) // 2 + 1) * options.implies_expect
-
     def on_admitted(self, *, is_seed: bool) -> None:
         self._is_seed, self._is_restored, self._members = is_seed, False, 0
         self._heard, self._reported_to, self._asks_at = set(), None, None
@@ -83,10 +74,8 @@ class Gathering:
         context, embargo, me = self._context, self._context.embargo, self._context.me
         if self._is_restored and context.seeds:
             others = [seed for seed in context.seeds if seed != me]
-            is_lowest = me == min(context.seeds)
-            listed = [me] if me in context.seeds else []
-            implied = self.count_implied(len(context.seeds), wins_ties=is_lowest)
-            embargo.awaited_seeds = max(implied, (count_hosts(others, listed) - is_lowest) // 2 + 1)
+            hosts = count_hosts(others, [me] if me in context.seeds else [], context.options.bootstrap_expect)
+            embargo.awaited_seeds = (hosts - (me == min(context.seeds))) // 2 + 1
         seeds = self._find_seeds(view)
         has_all = self._members and not self.find_missing(view)  # a provider's list may have shrunk
         needed = min(len(seeds), embargo.awaited_seeds) if has_all else embargo.awaited_seeds

@@ -10,8 +10,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from rapid import Endpoint, discovery
+from rapid._member.seeding import own_host
 from rapid._member.seeding.own_host import Listener
-from rapid._member.seeding.seeds import LOOPBACK_ONLY, Discovery
+from rapid._member.seeding.seeds import LOOPBACK_ONLY, Discovery, count_majority
 from tests.member.transport.names import loopbacks
 from tests.real.platforms.isolation import unshare
 from tests.support.processes import run_command
@@ -112,3 +113,23 @@ def test_only_the_addresses_of_this_host_are_local_although_any_can_be_bound(non
     others = ["10.9.0.1", "fd00::1", "::ffff:10.9.0.1", THERE, "2001:db8::1"]
     program = f"from rapid._member.seeding.own_host import is_local; print(*filter(is_local, {own + others}))"
     assert run_command(*in_namespace, sys.executable, "-c", program).stdout.split() == own
+
+
+@pytest.mark.parametrize(
+    ("hosts", "own", "majority"),
+    [
+        ("10.0.0.1 ::a 10.0.0.2 ::b 10.0.0.3 ::c", "10.0.0.2 ::b", 3),
+        ("10.0.0.1 ::a 10.0.0.2 ::b", "10.0.0.2 ::b", 2),
+        ("10.0.0.1 ::a 10.0.0.2 ::b 10.0.0.3 ::c", "10.0.0.2", 4),
+        ("10.0.0.1 ::a 10.0.0.2 ::b 10.0.0.3 ::c", "::a ::b", 4),
+        ("10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4", "10.0.0.1 10.0.0.2", 3),
+    ],
+)
+def test_the_default_majority_counts_both_addresses_of_this_host_once(monkeypatch, hosts, own, majority):
+    monkeypatch.setattr(own_host, "is_local", own.split().__contains__)
+    assert count_majority(discovery.static([Endpoint(host, 7400) for host in hosts.split()])) == majority
+
+
+def test_two_ports_of_this_host_are_two_seeds(monkeypatch):
+    monkeypatch.setattr(own_host, "is_local", lambda _: True)
+    assert count_majority(discovery.static(["10.0.0.1:7400", "[::a]:7401"])) == 2

@@ -111,7 +111,8 @@ def test_a_living_cluster_at_one_seed_stops_the_election():
     [(0, 3, 2, 2), (0, 4, 3, 2), (1, 4, 3, 3), (1, 5, 5, 3), (1, 7, 2, 4)],
 )
 def test_a_founder_waits_until_the_other_seeds_are_too_few_to_found(me, seeds, expected, needed):
-    assert Survivor(me, seeds, expected).replacement.follow_seeds().count_needed_seeds() == needed
+    contacts = Survivor(me, seeds, expected).replacement.follow_seeds().contacts
+    assert contacts.count_needed_seeds(expected) == needed
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""By default each entry of a fixed list counts as a seed, also if the list mixes IPv4 and IPv6."""
+"""If the seeds mix IPv4 and IPv6, ``bootstrap_expect`` says how many hosts are a majority."""
 
 from random import Random
 
@@ -20,8 +20,6 @@ def create_world(families, others=0, *, durable=False):
     seeds = hosts[: len(families)]
     for host in hosts:
         world.add(host, seeds=seeds, expected=classic_quorum(len(seeds)), cluster_name="old", durable=durable)
-    for host in world.hosts:
-        host.options["implies_expect"] = True
     return world, hosts, Work(world, Random(0), share=1.0)
 
 
@@ -69,14 +67,41 @@ def test_voters_that_a_new_name_leaves_behind_do_not_work():
     assert world.run_until(lambda: len(work.workers()) == len(NAMES), 30)
 
 
+def test_the_old_name_stops_when_half_of_both_families_have_the_new_one():
+    """No election breaks this tie, because it needs only a majority of one family."""
+    world, hosts, work = create_world("44664466", others=2)
+    world.start()
+    assert world.run_until(lambda: len(work.workers()) == len(NAMES), 20)
+    renamed = [*hosts[:4], hosts[8]]
+    for stopped in hosts[5:8], renamed[:3], renamed[3:4], renamed[4:]:
+        world.crash(stopped)
+        world.run(2)
+    for host in world.hosts:
+        if host.endpoint in renamed:
+            host.options["cluster_name"] = "new"
+    world.start(renamed)
+    world.run(15)
+    assert len(work.workers()) == len(NAMES)
+    assert find_workers(work) <= set(renamed)
+
+
+@pytest.mark.parametrize("family", FORMS)
+def test_three_hosts_work_with_a_list_of_their_six_addresses(family):
+    world = World(0, trace_limit=0)
+    seeds = [Endpoint(form.format(n), 7400) for n in (1, 2, 3) for form in FORMS.values()]
+    for n in 1, 2, 3:
+        world.add(Endpoint(FORMS[family].format(n), 7400), seeds=seeds, expected=3)
+    work = Work(world, Random(0), share=1.0)
+    world.start()
+    assert world.run_until(lambda: len(work.workers()) == len(NAMES), 20)
+
+
 def test_a_host_with_both_addresses_still_counts_once():
     """Three names resolve to six addresses, and two of the hosts run."""
     world = World(0, trace_limit=0)
     seeds = [Endpoint(form.format(n), 7400) for n in (1, 2, 3) for form in FORMS.values()]
     for host in seeds[2::2]:
         world.add(host, seeds=seeds, expected=2)
-    for host in world.hosts:
-        host.options["implies_expect"] = True
     work = Work(world, Random(0), share=1.0)
     world.start()
     assert world.run_until(lambda: len(work.workers()) == len(NAMES), 20)

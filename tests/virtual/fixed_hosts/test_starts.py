@@ -7,7 +7,7 @@ import pytest
 
 from rapid.protocol import transitions
 from rapid.protocol.clearance.gathering import Gathering
-from rapid.protocol.join.founding import Founding
+from rapid.protocol.join.contacts import Contacts
 from rapid.testing import VirtualNetwork
 from tests.support.markers import slow_except
 from tests.virtual.connections.replicas import Replicas
@@ -28,8 +28,8 @@ def an_admitted_seed_counts_unheard(plant):
 
 
 def the_wait_ends_at_bootstrap_expect(plant):
-    real = Founding.count_needed_seeds
-    plant.setattr(Founding, "count_needed_seeds", lambda self: min(real(self), self._election.expected))
+    real = Contacts.count_needed_seeds
+    plant.setattr(Contacts, "count_needed_seeds", lambda self, expected: min(real(self, expected), expected))
 
 
 def a_survivor_forgets_the_wait(plant):
