@@ -140,7 +140,7 @@ class Witness:
         return self._is_cleared or self._may_resume
 
     @property
-    def is_newcomer(self) -> bool:
+    def is_cluster_new(self) -> bool:
         """Whether no member is known to have had clearance in this cluster.
 
         Members that disagreed on this would rank their cluster differently, and move back and forth.
