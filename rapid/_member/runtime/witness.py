@@ -1,5 +1,5 @@
 """Pickles name the seed provider of a witness here."""
 
-from rapid._member.seeding.witness import Witnessing
+from rapid._member.seeding.seeds import Witnessing
 
 __all__ = ["Witnessing"]

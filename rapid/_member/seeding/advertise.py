@@ -15,8 +15,7 @@ from rapid._member.seeding.own_host import (
     list_interface_addresses,
     resolve_host,
 )
-from rapid._member.seeding.seeds import Discovery, SeedProvider, lookup_timeout
-from rapid._member.seeding.witness import Witnessing
+from rapid._member.seeding.seeds import Discovery, SeedProvider, Witnessing, lookup_timeout
 from rapid._member.transport.resolver import LookUp
 from rapid.errors import BindError
 from rapid.overlay.member import Endpoint, as_endpoint

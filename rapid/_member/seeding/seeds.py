@@ -38,10 +38,11 @@ from rapid.consensus.quorum import classic_quorum
 from rapid.errors import EndpointError, SettingsError
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.protocol.reasons import Cause, Reason
-from rapid.protocol.recovery import search
-from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.settings import Settings
 lazy from rapid._member.seeding.directory import Registration
+lazy from rapid.protocol.clearance.listing import DEFAULT_WAIT, SHORTEST_WAIT, wait_unit
+lazy from rapid.protocol.recovery import search
+lazy from rapid.protocol.recovery.rivals import SETTLING_TIME
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -102,6 +103,34 @@ class SrvProvider(WrappedProvider):
     """
 
     look_up: LookUp | None = None
+
+
+@named_in("rapid._member.runtime.witness")
+@dataclass(frozen=True)
+class Witnessing(WrappedProvider):
+    """A provider that lists all replicas; see :func:`rapid.discovery.witness`."""
+
+    wait: float | None = None
+
+    @property
+    def is_current(self) -> bool:
+        return isinstance(self.provide, CurrentProvider)
+
+    def choose_wait(self, settings: Settings) -> float:
+        """Return the seconds for which a voter must be missing from the witness's list to count as gone.
+
+        Raises :class:`SettingsError` if the configured wait is too short for that voter's lease to end.
+        """
+        unit = wait_unit(settings)
+        if self.wait is None:
+            return DEFAULT_WAIT * unit
+        if self.wait < SHORTEST_WAIT * unit:
+            raise SettingsError(
+                "wait",
+                f"{self.wait:g} s is too short for an unlisted member to end its lease; with these settings "
+                f"give at least {SHORTEST_WAIT * unit:g} s",
+            )
+        return self.wait
 
 
 class Reuse(NamedTuple):

@@ -4,17 +4,21 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from math import inf
 from typing import NoReturn, override
 
-from rapid._base.values import named_in
 from rapid._member.process.clock import clock
 from rapid._member.seeding.listed_names import ListedNames
-from rapid._member.seeding.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, WrappedProvider
-from rapid.errors import SettingsError
+from rapid._member.seeding.seeds import (
+    FAILED,
+    PROVIDER,
+    CurrentProvider,
+    Discovery,
+    Reuse,
+    Witnessing,
+)
 from rapid.overlay.member import Endpoint
-from rapid.protocol.clearance.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, listing_validity, wait_unit
+from rapid.protocol.clearance.listing import LOOKUPS, listing_validity
 from rapid.protocol.clearance.siblings import SEARCH_VALIDITY, Sibling, SiblingSearch
 from rapid.protocol.clearance.witness import NO_DETAILS, Details
 from rapid.protocol.lease.drift import at_most
@@ -65,34 +69,6 @@ def find_platform(seeds: object) -> Platform | None:
     while isinstance(seeds, Witnessing | CurrentProvider):
         seeds = seeds.provide
     return seeds if isinstance(seeds, Platform) else None
-
-
-@named_in("rapid._member.runtime.witness")
-@dataclass(frozen=True)
-class Witnessing(WrappedProvider):
-    """A provider that lists all replicas; see :func:`rapid.discovery.witness`."""
-
-    wait: float | None = None
-
-    @property
-    def is_current(self) -> bool:
-        return isinstance(self.provide, CurrentProvider)
-
-    def choose_wait(self, settings: Settings) -> float:
-        """Return the seconds for which a voter must be missing from the witness's list to count as gone.
-
-        Raises :class:`SettingsError` if the configured wait is too short for that voter's lease to end.
-        """
-        unit = wait_unit(settings)
-        if self.wait is None:
-            return DEFAULT_WAIT * unit
-        if self.wait < SHORTEST_WAIT * unit:
-            raise SettingsError(
-                "wait",
-                f"{self.wait:g} s is too short for an unlisted member to end its lease; with these settings "
-                f"give at least {SHORTEST_WAIT * unit:g} s",
-            )
-        return self.wait
 
 
 class WitnessedDiscovery(Discovery):
