@@ -70,6 +70,11 @@ def test_bad_arguments_of_an_agent_have_status_2(arguments: list[str]) -> None:
     assert err
 
 
+def test_members_ends_without_a_collection() -> None:
+    status, out, _ = finished("members", "nowhere")
+    assert (status, out.splitlines()[0]) == (2, "collecting False True")
+
+
 def test_other_commands_end_as_programs_do() -> None:
     status, out, err = finished("--version")
     assert (status, err) == (0, "")
