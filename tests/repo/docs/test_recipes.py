@@ -181,6 +181,19 @@ async def test_no_stale_price_outlives_a_partition(network: rapid.testing.Virtua
     assert (await c.get("/prices/tea")).json() == 4
 
 
+@rapid.testing.virtual(patch_time=True)
+async def test_a_price_expires_if_nobody_has_published_its_change(
+    network: rapid.testing.VirtualNetwork,
+) -> None:
+    create_app, database = defined_by("fastapi.md", "def forget")["create_app"], {"tea": 3}
+    (server,) = await network.serve(1, lambda member: create_app(member, database))
+    client = httpx2.AsyncClient(transport=httpx2.ASGITransport(server), base_url="http://shop")
+    for price in (3, 3, 4):
+        assert (await client.get("/prices/tea")).json() == price
+        database["tea"] = 4
+        await asyncio.sleep(40)
+
+
 async def test_the_probes_answer_before_the_member_has_started() -> None:
     transport = httpx2.ASGITransport(defined_by("applications.md", "Health(cluster)")["probes"])
     async with httpx2.AsyncClient(transport=transport, base_url="http://here") as client:
