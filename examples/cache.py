@@ -1,169 +1,258 @@
-"""An aiohttp cache that keeps two copies of each key. Each replica prints its URL:
+"""An aiohttp cache that keeps two copies of each key. Each replica prints its URL, and serves any key:
 
 python examples/cache.py 127.0.0.1:7400
 python examples/cache.py 127.0.0.1:7401 127.0.0.1:7400
 python examples/cache.py 127.0.0.1:7402 127.0.0.1:7400
-curl --location --request PUT --data blue URL/colour
-curl --location URL/colour
+curl --request PUT --data blue URL/colour
+curl URL/colour
 
-A replica publishes its role and URL only after its server listens, and withdraws them before it leaves the
-cluster.
+A replica drops a key only when the key's present owners have confirmed it, and a write returns only then.
+So an acknowledged write is lost only if all its holders are killed before the repair. A replica that cannot
+hand off its keys at a stop, such as the last one, exits with an error.
 
-Both owners of a key serve reads. The first takes the writes, and copies each to the second. Of two copies,
-the later write by the hosts' clocks wins. A key may be missing for a moment while it moves, and is lost if
-both owners fail before its repair. A copy that fails is not repeated, so that owner lacks the key or serves
-its old value. After a long pause, a replica may serve stale values until it learns of its eviction.
+A write replaces the value that the owners hold. If they lack the previous write, as on the two sides of a
+partition, the later one by the hosts' clocks wins. A read may miss a key, or return an old value, while the
+key moves or its newest copies are unreachable.
 """
 
 import asyncio
+import json
 import signal
 import sys
 import time
-from collections.abc import AsyncIterator, Iterable
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
-from urllib.parse import quote
 
-from aiohttp import ClientError, ClientSession, ClientTimeout, web
+from aiohttp import web
 from yarl import URL
 
 import rapid
 
+RETRY = 0.1
+"""Seconds between two attempts."""
+CALL_TIMEOUT = 3
+REQUEST_TIMEOUT = 10
+DRAIN_TIMEOUT = 20
+"""Seconds for a stop's hand-off. The supervisor's grace period must be about 10 s longer."""
+BATCH_SIZE = 100_000
+"""The characters of keys and values at which a batch of copies is full."""
+
 
 class Entry(NamedTuple):
+    """A write. Of two entries, the greater one wins."""
+
     written: int
-    value: bytes
+    value: str
 
 
-type Copy = tuple[str, Entry, Iterable[rapid.Member]]
-"""A key, its entry, and the replicas that need it."""
+MISSING = Entry(0, "")
+
+
+class DrainError(Exception):
+    """A replica has stopped with keys that their owners have not confirmed."""
 
 
 def ring_of(view: rapid.View) -> rapid.HashRing:
     return view.ring(role="cache", replicas=2)
 
 
-def locate(view: rapid.View, member: rapid.Member, key: str) -> URL:
-    """Return the key's URL on a replica, with the version of the view in which that replica owns it."""
-    return URL(f"{member.metadata['url']}/{quote(key, safe='')}?version={view.version}", encoded=True)
-
-
-def read_number(request: web.Request, name: str) -> int:
-    if not (text := request.query.get(name, "0")).isdecimal():
-        raise web.HTTPBadRequest(text=f"{name} must be a number")
-    return int(text)
+def encode(*message: object) -> bytes:
+    return json.dumps(message).encode()
 
 
 class Cache:
-    def __init__(self, cluster: rapid.Cluster, session: ClientSession) -> None:
-        self.cluster, self.session = cluster, session
+    """One replica's keys, and its calls to the other replicas."""
+
+    def __init__(self, cluster: rapid.Cluster) -> None:
+        self.cluster, self.view = cluster, cluster.view
+        self.peers = rapid.messages(cluster, "cache", self.answer)
         self.entries: dict[str, Entry] = {}
-        self.is_stopping = False
+        self.confirmed: dict[str, set[rapid.NodeId]] = {}  # the owners that hold each entry
+        self.due: set[str] = set()  # the keys that repair() must check
 
-    async def handle(self, request: web.Request) -> web.Response:
-        """Serve a client's GET or PUT."""
-        key, body = request.match_info["key"], await request.read()
-        view = await self.catch_up(request)
-        first, *others = owners = ring_of(view).owners(key)
-        is_owner = any(owner.node_id == self.cluster.node_id for owner in owners)
-        if request.method != "PUT" and is_owner and key in self.entries:
-            return web.Response(body=self.entries[key].value)
-        if first.node_id != self.cluster.node_id:
-            raise web.HTTPTemporaryRedirect(locate(view, first, key))
-        if request.method != "PUT":
-            raise web.HTTPNotFound
-        self.entries[key] = entry = Entry(time.time_ns(), body)
-        await self.send(view, [(key, entry, others)])
-        return web.Response(body=body)
-
-    async def accept(self, request: web.Request) -> web.Response:
-        """Store another replica's copy."""
-        key, entry = request.match_info["key"], Entry(read_number(request, "written"), await request.read())
-        view = await self.catch_up(request)
-        owners = ring_of(view).owners(key)
-        others = [owner for owner in owners if owner.node_id != self.cluster.node_id]
-        if len(others) < len(owners):
-            self.entries[key] = max(entry, self.entries.get(key, entry))
-        if read_number(request, "version") < view.version:  # too late for repair(), so pass it on
-            await self.send(view, [(key, entry, others)])
-        return web.Response()
-
-    async def catch_up(self, request: web.Request) -> rapid.View:
-        """Wait for the view that locate() used; replicas with different views could redirect in a loop."""
-        version = read_number(request, "version")
-        await self.cluster.wait_for(predicate=lambda view: view.version >= version, timeout=5)
-        view = self.cluster.view
-        if self.cluster.status.state is rapid.MemberState.EVICTED or not ring_of(view).members:
-            raise web.HTTPServiceUnavailable
-        return view
-
-    async def send(self, view: rapid.View, copies: Iterable[Copy]) -> None:
-        for key, entry, members in copies:
-            for member in members:
-                if member not in self.cluster.view:  # it has gone meanwhile
-                    continue
-                url = locate(view, member, key).update_query(written=entry.written)
-                try:
-                    async with self.session.post(url, data=entry.value):
-                        pass
-                except (ClientError, TimeoutError) as problem:
-                    print(f"could not copy {key!r}: {problem!r}", file=sys.stderr)
+    async def follow(self) -> None:
+        async for view in self.cluster.views():
+            is_next = (view.cluster_id, view.version) == (self.view.cluster_id, self.view.version + 1)
+            self.view = view
+            for key, confirmed in self.confirmed.items():
+                confirmed &= {owner.node_id for owner in ring_of(view).owners(key) if is_next}
+            self.due.update(self.entries)
 
     async def repair(self) -> None:
-        """Copy keys to their new owners. During a shutdown, return when this replica has sent its last."""
-        async with asyncio.TaskGroup() as sending:
-            async for change in self.cluster.ring_changes(lambda: list(self.entries), ring=ring_of):
-                copies = [(key, self.entries[key], members) for key, members in change.copies.items()]
-                sending.create_task(self.send(change.view, copies))
-                for key in change.lost:
-                    del self.entries[key]
-                if self.is_stopping and all(m.node_id != self.cluster.node_id for m in change.ring.members):
-                    return
+        while True:
+            missing = defaultdict(list)
+            for key in sorted(self.due):
+                owners = ring_of(self.view).owners(key)
+                others = [owner for owner in owners if owner.endpoint != self.cluster.endpoint]
+                unconfirmed = [owner for owner in others if owner.node_id not in self.confirmed[key]]
+                for owner in unconfirmed:
+                    missing[owner].append(key)
+                if not unconfirmed:
+                    self.due.remove(key)
+                    if len(others) == 2:
+                        del self.entries[key], self.confirmed[key]
+            await asyncio.gather(*(self.send(self.view, owner, keys) for owner, keys in missing.items()))
+            await asyncio.sleep(RETRY)
+
+    async def send(self, view: rapid.View, owner: rapid.Member, keys: list[str]) -> None:
+        """Copy keys to their owner in ``view``, and record its confirmations. Give up at a failure."""
+        for batch in self.split(keys):
+            # After another view, the owner may have dropped the batch again.
+            if not await self.copy(view, owner, batch) or self.view is not view:
+                return
+            for key, entry in batch.items():
+                if self.entries[key] == entry:  # not overwritten meanwhile
+                    self.confirmed[key].add(owner.node_id)
+
+    def is_drained(self) -> bool:
+        """Return whether this replica owns no keys, and the owners have confirmed all that it holds."""
+        owners = [member.endpoint for member in ring_of(self.view).members]
+        return self.cluster.endpoint not in owners and not self.due and bool(owners or not self.entries)
+
+    def split(self, keys: list[str]) -> Iterator[dict[str, Entry]]:
+        batch, size = {}, 0
+        for key in keys:
+            batch[key] = self.entries[key]
+            size += len(key) + len(batch[key].value)
+            if size >= BATCH_SIZE or key == keys[-1]:
+                yield batch
+                batch, size = {}, 0
+
+    async def copy(self, view: rapid.View, owner: rapid.Member, batch: dict[str, Entry]) -> bool:
+        """Send entries to their owner in ``view``, and return whether it has confirmed them."""
+        try:
+            response = await self.peers.call(owner, encode("copy", str(view.token), batch), CALL_TIMEOUT)
+        except rapid.CallError:
+            return False
+        return response == b"confirmed"
+
+    def answer(self, sender: rapid.Member, request: bytes) -> bytes:
+        match json.loads(request):
+            case ["read", key]:
+                return encode(*self.entries.get(key, MISSING))
+            case ["copy", token, batch] if token == str(self.view.token):
+                for key, fields in batch.items():
+                    if Entry(*fields) > self.entries.get(key, MISSING):
+                        self.entries[key], self.confirmed[key] = Entry(*fields), set()
+                        self.due.add(key)
+                return b"confirmed"
+            case _:
+                return b"refused"
+
+    async def read(self, key: str, *, needs_all: bool = False) -> Entry:
+        """Return the owners' newest entry. Retry until one owner answers, or all of them."""
+        while True:
+            owners = ring_of(self.view).owners(key)
+            responses = await self.peers.gather(encode("read", key), CALL_TIMEOUT, members=owners)
+            found = [Entry(*json.loads(body)) for body in responses.values() if isinstance(body, bytes)]
+            if found and (len(found) == len(owners) or not needs_all):
+                return max(found)
+            await asyncio.sleep(RETRY)
+
+    async def write(self, key: str, value: str) -> None:
+        """Retry until all owners of one view have confirmed. A cancelled write may still take effect."""
+        previous = await self.read(key, needs_all=True)
+        batch = {key: Entry(max(time.time_ns(), previous.written + 1), value)}
+        while True:
+            copies = [self.copy(self.view, owner, batch) for owner in ring_of(self.view).owners(key)]
+            if copies and all(await asyncio.gather(*copies)):
+                return
+            await asyncio.sleep(RETRY)
+
+
+async def announce(cluster: rapid.Cluster, key: str, value: str | None) -> None:
+    """Set or remove a key of the metadata. Without a quorum, the update stays pending."""
+    with suppress(rapid.WaitTimeout):
+        await cluster.update(set={} if value is None else {key: value}, remove=[key], timeout=1)
+
+
+@asynccontextmanager
+async def replicate(cluster: rapid.Cluster) -> AsyncIterator[Cache]:
+    """Own keys during the block, and then hand them off, or raise :class:`DrainError`."""
+    cache = Cache(cluster)
+    async with cache.peers, asyncio.TaskGroup() as group:  # a failure of a task ends the replica
+        tasks = [group.create_task(cache.follow()), group.create_task(cache.repair())]
+        await announce(cluster, "role", "cache")
+        yield cache
+        with suppress(TimeoutError):
+            async with asyncio.timeout(DRAIN_TIMEOUT):
+                await cluster.update(remove=["role"])
+                while not cache.is_drained():  # noqa: ASYNC110
+                    await asyncio.sleep(RETRY)
+        for task in tasks:
+            task.cancel()
+    if cache.entries and not cache.is_drained():
+        raise DrainError(f"could not hand off all keys: this replica still holds {len(cache.entries)}")
+
+
+def create_app(cache: Cache) -> web.Application:
+    async def handle(request: web.Request) -> web.Response:
+        key, body = request.match_info["key"], await request.read()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REQUEST_TIMEOUT):
+                if request.method == "PUT":
+                    await cache.write(key, body.decode("latin-1"))  # JSON needs text; this keeps any bytes
+                    return web.Response(body=body)
+                if (entry := await cache.read(key)) == MISSING:
+                    raise web.HTTPNotFound
+                return web.Response(body=entry.value.encode("latin-1"))
+        raise web.HTTPServiceUnavailable(text="the key's owners have not answered")
+
+    app = web.Application()
+    app.add_routes([web.get("/{key}", handle), web.put("/{key}", handle)])
+    return app
 
 
 @asynccontextmanager
 async def serve(cluster: rapid.Cluster, host: str) -> AsyncIterator[URL]:
-    """Serve the cache over HTTP, and hand off its keys on exit."""
-    session = ClientSession(timeout=ClientTimeout(5), raise_for_status=True)
-    cache, app = Cache(cluster, session), web.Application()
-    app.router.add_get("/{key}", cache.handle)
-    app.router.add_put("/{key}", cache.handle)
-    app.router.add_post("/{key}", cache.accept)
-    runner = web.AppRunner(app)
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, host, 0).start()
-        url = URL.build(scheme="http", host=host, port=runner.addresses[0][1])
-        async with asyncio.TaskGroup() as tasks:  # a failure of the task ends the replica
-            repairing = tasks.create_task(cache.repair())
-            await cluster.update(set={"role": "cache", "url": str(url)})
+    """Serve the cache over HTTP. The metadata has the URL only while the server listens."""
+    async with replicate(cluster) as cache:
+        runner = web.AppRunner(create_app(cache), shutdown_timeout=2)
+        await runner.setup()
+        try:
+            await web.TCPSite(runner, host, 0).start()
+            url = URL.build(scheme="http", host=host, port=runner.addresses[0][1])
+            await announce(cluster, "url", str(url))
             yield url
-            # drain: withdraw the role, and wait until the keys have moved
-            cache.is_stopping = True
-            with suppress(TimeoutError, rapid.RapidError):  # without a quorum, the keys cannot move
-                async with asyncio.timeout(20):
-                    await cluster.update(remove=["role", "url"])
-                    await repairing
-                    await asyncio.sleep(1)  # serve the clients and replicas that still have the old view
-            repairing.cancel()
-    finally:
-        await runner.cleanup()
-        await session.close()
+            await announce(cluster, "url", None)
+            await asyncio.sleep(1)  # serve the clients that still have the old view
+        finally:
+            await runner.cleanup()
 
 
-async def main(listen: str, *seeds: str) -> None:
-    async with rapid.Cluster(listen, seeds=seeds) as cluster, serve(cluster, cluster.endpoint.host) as url:
-        stop, loop = asyncio.Event(), asyncio.get_running_loop()
-        for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, lambda *_: loop.call_soon_threadsafe(stop.set))
-        print(f"{cluster.endpoint} serves {url}", flush=True)
-        await stop.wait()
+def catch_signals() -> asyncio.Event:
+    """Return an event that SIGTERM or Ctrl-C sets. A second Ctrl-C interrupts the hand-off."""
+    stop, loop = asyncio.Event(), asyncio.get_running_loop()
+    interrupt = signal.getsignal(signal.SIGINT)
+
+    def handle(*_: object) -> None:
+        signal.signal(signal.SIGINT, interrupt)
+        loop.call_soon_threadsafe(stop.set)
+
+    signal.signal(signal.SIGINT, handle)
+    signal.signal(signal.SIGTERM, handle)
+    return stop
+
+
+async def main(listen: str, *seeds: str) -> int:
+    async with rapid.Cluster(listen, seeds=seeds) as cluster:
+        stop = catch_signals()  # after the join, which has no keys to save, and before the first key arrives
+        try:
+            async with serve(cluster, cluster.endpoint.host) as url:
+                print(f"{cluster.endpoint} serves {url}", flush=True)
+                await stop.wait()
+        except DrainError as problem:
+            print(problem, file=sys.stderr)  # now: without a quorum, the leave may outlast the grace period
+            return 1
+    return 0
 
 
 if __name__ == "__main__":
     if len(sys.argv) < 2:
         sys.exit(__doc__)
     try:
-        asyncio.run(main(*sys.argv[1:]))
+        sys.exit(asyncio.run(main(*sys.argv[1:])))
     except rapid.RapidError as problem:
         sys.exit(f"{problem}")

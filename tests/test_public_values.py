@@ -60,7 +60,7 @@ def values(tmp_path_factory):
         rapid.Reconnected(8),
         rapid.RejoinDelayed(2.5, "why", 3, 4.5),
         rapid.RejoinFailed("why"),
-        rapid.RingChange(view, view.ring(replicas=2), view.ring(), ("a",), ("b",), frozendict(b=(member,))),
+        rapid.RingChange(view, view.ring(replicas=2), view.ring(), ("a",), ("b",)),
         rapid.ScheduleStatus("report", "every 1 s", "job", day, day.replace(day=2), 3, endpoint, True, "why"),
         rapid.TLS(ca=folder / "ca.pem", **files, mutual=False, server_name="localhost"),
         rapid.TLS(ca=folder / "ca.pem", **files, verify_address=True),

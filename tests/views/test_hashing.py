@@ -109,6 +109,14 @@ def test_a_member_that_was_updated_keeps_its_keys() -> None:
     assert moved_keys(KEYS, HashRing(before), HashRing(after)) == {}
 
 
+def test_moved_keys_names_the_replica_that_has_lost_a_key_and_its_successor() -> None:
+    gone, *rest = (Member(Endpoint("10.0.0.1", port), NodeId(bytes([port]) * 16)) for port in range(1, 5))
+    before, after = HashRing([gone, *rest], replicas=2), HashRing(rest, replicas=2)
+    assert moved_keys(KEYS, before, after) == {
+        key: (gone, after.owners(key)[1]) for key in KEYS if gone in before.owners(key)
+    }
+
+
 def test_moved_keys_reports_none_for_an_empty_ring() -> None:
     nobody, one = HashRing([]), HashRing(uniform(1))
     assert moved_keys(["k"], nobody, one) == {"k": (None, one.members[0])}

@@ -1,5 +1,6 @@
 """What moves to a member and from it with each view."""
 
+import pickle
 import random
 
 import pytest
@@ -118,3 +119,10 @@ def test_the_same_members_move_keys_with_other_replicas_or_another_kind_of_ring(
         follower = RingFollower(ME.endpoint, KEYS, lambda view, rings=rings: rings[view.version])
         moved(follower, change(1, 1, 2))
         assert set(moved(follower, change(2, 1, 2)).gained) == set(KEYS) - mine(1, 2)
+
+
+def test_copies_are_gone_but_a_stored_change_keeps_them() -> None:
+    change = RingChange(view := View("c" * 32, 1, "d" * 32, ()), view.ring(), view.ring(), (), ("key",))
+    assert not hasattr(change, "copies")
+    vars(change)["copies"] = frozendict(key=())  # as in a pickle of 0.15.0
+    assert pickle.loads(pickle.dumps(change)).copies == {"key": ()}

@@ -10,7 +10,6 @@ from .blocks import ROOT, python
     [
         ("fastapi", "def ask_owner", "web"),
         ("grpc", "FollowingChannel", "grpc_replicas"),
-        ("hash-rings", "def repair", "cache"),
         ("hash-rings", "def divide", "scraper"),
     ],
 )

@@ -5,15 +5,12 @@ A *program* below wraps a guide's code. ``run`` is one process, ``use`` gives th
 """
 
 import asyncio
-import signal
 from collections import Counter
-from contextlib import asynccontextmanager
+from contextlib import suppress
 from types import SimpleNamespace
 
 import httpx2
 import pytest
-from aiohttp import web
-from yarl import URL
 
 import rapid
 from examples import cache as cache_example
@@ -154,49 +151,31 @@ class Scraper(Program):
 
 
 class Cache(Program):
-    """The aiohttp cache, whose requests are direct calls here."""
+    """The aiohttp cache, without its HTTP server."""
 
     KEYS = tuple(f"key{number}" for number in range(30))
 
     async def run(self, cluster):
-        cache = self.local[cluster.endpoint] = cache_example.Cache(cluster, self)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, (stop := asyncio.Event()).set)
-        repairing = asyncio.create_task(cache.repair())
-        await cluster.update(set={"role": "cache"})
-        await stop.wait()
-        cache.is_stopping = True  # as `serve` does, which needs sockets
-        await cluster.update(remove=["role"])
-        await repairing
+        stop = cache_example.catch_signals()
+        with suppress(cache_example.DrainError):  # when all stop
+            async with cache_example.replicate(cluster) as self.local[cluster.endpoint]:
+                await stop.wait()
 
-    @asynccontextmanager
-    async def post(self, url, data):
-        yield await self.request("POST", url, data)
+    async def ask_all(self, method, *arguments):
+        host = self.members[0].endpoint
+        ask = getattr(self.local[host], method)
+        return {await self.network.spawn(host, ask(key, *arguments)) for key in self.KEYS}
 
-    async def request(self, method, url, data=b""):
-        async def read():
-            return data
-
-        host = rapid.Endpoint(url.host.removeprefix("new-"), url.port)
-        request = SimpleNamespace(method=method, match_info={"key": url.name}, query=url.query, read=read)
-        handle = self.local[host].accept if method == "POST" else self.local[host].handle
-        try:
-            return (await self.network.spawn(host, handle(request))).body
-        except web.HTTPTemporaryRedirect as redirect:
-            return await self.request(method, URL(redirect.location), data)
-        except web.HTTPNotFound, web.HTTPServiceUnavailable:
-            return None
-
-    async def ask_all(self, method, data=b""):
-        url = URL(self.members[0].me.metadata["url"])
-        return {await self.request(method, url / key, data) for key in self.KEYS}
+    async def read_all(self):
+        return {entry.value for entry in await self.ask_all("read")}
 
     async def use(self):
-        await self.ask_all("PUT", b"old")
+        await self.ask_all("write", "old")
 
     async def check(self, event):
-        assert await self.ask_all("GET") == {None if event is full_restart else b"old"}
-        await self.ask_all("PUT", b"new")
-        assert await self.ask_all("GET") == {b"new"}
+        assert await self.read_all() == {"" if event is full_restart else "old"}
+        await self.ask_all("write", "new")
+        assert await self.read_all() == {"new"}
 
 
 class Counters(Program):

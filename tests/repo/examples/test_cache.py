@@ -4,9 +4,11 @@ import asyncio
 import signal
 import sys
 from contextlib import closing
+from urllib.parse import unquote
 
 import pytest
 from aiohttp import ClientSession
+from aiohttp.test_utils import TestServer
 
 import rapid
 from examples import cache
@@ -70,18 +72,21 @@ async def test_the_keys_outlive_the_process_that_got_them(start, session):
     assert (await first.status(), first.log) == (0, "")
     assert set(await read(session, url)) == {"old"}
     second.terminate()
-    assert (await second.status(), second.log) == (0, "")
+    assert await second.status() == 1
+    assert f"still holds {len(KEYS)}" in second.log
 
 
-async def until_each_has_two_copies(session, urls, value):
-    async def holds(url, key):
-        async with session.get(f"{url}/{key}", allow_redirects=False) as response:
-            return response.status == 200 and await response.text() == f"{key}={value}"
+async def until_each_has_two_copies(member, value):
+    async def count_holders(key):
+        replicas = member.view.select(role="cache")
+        held = await peers.gather(cache.encode("read", unquote(key)), members=replicas)
+        return sum(isinstance(body, bytes) and f"{key}={value}".encode() in body for body in held.values())
 
     async def are_there():
-        return all([sum([await holds(url, key) for url in urls]) == 2 for key in KEYS])
+        return all([await count_holders(key) == 2 for key in KEYS])
 
-    await until(are_there, every=0.1)
+    async with rapid.messages(member, "cache") as peers:
+        await until(are_there, every=0.1)
 
 
 @pytest.mark.slow
@@ -111,15 +116,33 @@ async def test_no_key_is_lost_in_a_rollout_a_scale_in_and_two_kills(start, sessi
         await add(2)
         assert await end(2, signal.SIGTERM) == [0, 0]
         for _ in range(2):
-            await until_each_has_two_copies(session, urls.values(), "kept")
+            await until_each_has_two_copies(seed, "kept")
             await end(1, signal.SIGKILL)
-        await until_each_has_two_copies(session, urls.values(), "kept")
+        await until_each_has_two_copies(seed, "kept")
 
 
-async def test_a_version_that_is_no_number_is_a_bad_request(start, session):
-    *_, url = await start()
-    async with session.get(f"{url}/key?version=x") as response:
-        assert response.status == 400
+async def test_a_value_may_be_any_bytes_or_empty(session):
+    async with rapid.Cluster("127.0.0.1:0") as member:
+        replica = cache.Cache(member)
+        async with replica.peers, TestServer(cache.create_app(replica)) as server:
+            replica.view = await member.update(set={"role": "cache"})
+            url = server.make_url("/key")
+            assert (await session.get(url)).status == 404
+            for value in (bytes(range(256)), b""):
+                assert (await session.put(url, data=value)).status == 200
+                response = await session.get(url)
+                assert (response.status, await response.read()) == (200, value)
+
+
+@pytest.mark.slow
+async def test_a_second_ctrl_c_interrupts_a_drain_that_cannot_finish(start, session):
+    async with rapid.Cluster("127.0.0.1:0") as seed:
+        last, _, url = await start(seed.endpoint)
+        await write(session, url, "old")
+        last.send_signal(signal.SIGINT)
+        await until(lambda: not seed.view.select(role="cache"))
+        last.send_signal(signal.SIGINT)
+        assert await last.status() == -signal.SIGINT
 
 
 @pytest.mark.slow
@@ -141,3 +164,4 @@ async def test_an_evicted_replica_serves_nothing_stale_and_still_hands_off_later
         victim.terminate()
         assert await victim.status() == 0
         assert set(await read(session, url)) == {"new"}
+        await start(member.endpoint)  # a successor for this process's keys
