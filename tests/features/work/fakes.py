@@ -19,7 +19,7 @@ from rapid import (
     ViewGap,
 )
 from rapid._member.process.clock import clock
-from rapid._member.process.environment import MACHINE
+from rapid._member.process.environment import environment
 from rapid._member.runtime.feed import Feed
 from rapid._member.runtime.member_services import MemberServices
 from rapid._member.runtime.options import Options
@@ -66,7 +66,7 @@ class Driver:
         self.counts: list[str] = []
         self.count = self.counts.append
         self.calls = Mock()
-        self.environment = MACHINE
+        self.environment = environment()
         self.share_deadline = self.guard_renewals = lambda: None
         self.has_stopped_work = lambda node_id: False
         self.founds_alone, self.lone_founder = False, None

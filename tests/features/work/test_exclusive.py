@@ -1,17 +1,29 @@
 """Exclusive work begins, goes on and ends as docs/internals/ownership.md says."""
 
 import asyncio
-import time
 
 import pytest
 from structlog.testing import capture_logs
 
 import rapid
 from rapid import FencingToken, LeaseLost, QuorumLost, ViewGap
+from rapid._member.process.clock import clock
+from rapid._member.process.environment import MACHINE
 from rapid._member.runtime.services.lease import current
+from rapid.testing import virtual
 from tests.support.waiting import until
 
 from .fakes import CLUSTER, LOSER, WINNER, Job, Stage, change, following, token, view
+
+
+@pytest.fixture
+async def block(monkeypatch):
+    """Moves the clocks ahead within one step, as a blocked loop sees them. Name it before ``stage``."""
+    jumps = []
+    for owner, name in ((MACHINE, "clock"), (asyncio.get_running_loop(), "time")):
+        real = getattr(owner, name)
+        monkeypatch.setattr(owner, name, lambda real=real: real() + sum(jumps))
+    return jumps.append
 
 
 async def test_the_function_begins_when_the_version_is_settled(stage: Stage, job: Job) -> None:
@@ -73,7 +85,9 @@ async def test_the_function_goes_on_until_all_members_know_its_next_owner(stage:
         await until(lambda: len(told) == 2)
 
 
-async def test_the_function_ends_in_time_though_a_member_does_not_learn_of_its_next_owner(job: Job) -> None:
+@virtual
+async def test_the_function_ends_in_time_though_a_member_does_not_learn_of_its_next_owner(network) -> None:
+    job = Job()
     stage = Stage(lease=1.0)
     stage.tell(change(1))
     async with rapid.singleton(stage, job, name=""):
@@ -83,10 +97,12 @@ async def test_the_function_ends_in_time_though_a_member_does_not_learn_of_its_n
         stage.tell(change(2, WINNER))
         await until(lambda: stage.driver.released == (CLUSTER, 2))
         assert not job.running
-        assert rapid._member.process.clock.clock() < ends
+        assert clock() < ends
 
 
-async def test_the_function_ends_before_the_lease_and_begins_again_with_the_next(job: Job) -> None:
+@virtual
+async def test_the_function_ends_before_the_lease_and_begins_again_with_the_next(network) -> None:
+    job = Job()
     stage = Stage(lease=0.4)
     stage.tell(change(1))
     async with rapid.singleton(stage, job, name="") as single:
@@ -94,22 +110,22 @@ async def test_the_function_ends_before_the_lease_and_begins_again_with_the_next
         await until(lambda: job.running)
         ends = stage.lease.until
         await until(lambda: not job.running)
-        assert rapid._member.process.clock.clock() < ends
+        assert clock() < ends
         assert single.token is None
         stage.renew(1, 0.4)
         await until(lambda: job.running)
     assert job.tokens == [token(1), token(1)]
+    assert not job.overlapped
 
 
-async def test_no_step_begins_after_the_lease_though_the_loop_was_blocked() -> None:
-    stage = Stage(lease=0.2)
+async def test_no_step_begins_after_the_lease_though_the_loop_was_blocked(block, stage: Stage) -> None:
     stage.tell(change(1))
     steps: list[str] = []
 
     async def run(token: FencingToken) -> None:
         try:
             steps.append("one")
-            time.sleep(0.15)  # noqa: ASYNC251 - like a process that was stopped
+            block(25.0)
             await asyncio.sleep(0)
             steps.append("two")
         except asyncio.CancelledError:
@@ -117,15 +133,16 @@ async def test_no_step_begins_after_the_lease_though_the_loop_was_blocked() -> N
             raise
 
     async with rapid.singleton(stage, run, name=""):
-        stage.renew(1, 0.1)
+        stage.renew(1, 20.0)
         await until(lambda: "cancelled" in steps)
     assert steps == ["one", "cancelled"]
 
 
 @pytest.mark.parametrize("waits", ["timeout", "error"])
-async def test_no_step_begins_after_the_lease_though_the_wait_before_it_has_failed(waits: str) -> None:
+async def test_no_step_begins_after_the_lease_though_the_wait_before_it_has_failed(
+    block, stage: Stage, waits: str
+) -> None:
     """After a long stop, the timer of the function may fire before its cancellation."""
-    stage = Stage(lease=0.2)
     stage.tell(change(1))
     steps: list[str] = []
     failing: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -135,7 +152,7 @@ async def test_no_step_begins_after_the_lease_though_the_wait_before_it_has_fail
             try:
                 async with asyncio.timeout(0.01 if waits == "timeout" else None):
                     steps.append("waits")
-                    asyncio.get_running_loop().call_soon(time.sleep, 0.15)
+                    asyncio.get_running_loop().call_soon(block, 25.0)
                     if waits == "error":
                         asyncio.get_running_loop().call_soon(failing.set_exception, OSError("reset"))
                     await failing
@@ -143,9 +160,8 @@ async def test_no_step_begins_after_the_lease_though_the_wait_before_it_has_fail
                 steps.append("works")
 
     async with rapid.singleton(stage, run, name=""):
-        stage.renew(1, 0.1)
-        await until(lambda: steps)
-        await asyncio.sleep(0.2)
+        stage.renew(1, 20.0)
+        await until(lambda: "lease_lapses" in stage.counts)
     assert steps == ["waits"]
 
 
@@ -180,23 +196,24 @@ async def test_work_goes_on_after_a_gap_in_which_the_quorum_was_restored(stage: 
         await until(lambda: job.running)
 
 
-async def test_a_lease_that_was_renewed_while_the_loop_was_blocked_counts() -> None:
-    stage = Stage(lease=0.2)
+async def test_a_lease_that_was_renewed_while_the_loop_was_blocked_counts(block, stage: Stage) -> None:
     stage.tell(change(1))
     steps: list[str] = []
 
     async def run(token: FencingToken) -> None:
         stage.renew(1, 90.0)  # by the library's thread, meanwhile
-        time.sleep(0.15)  # noqa: ASYNC251 - the loop is blocked for longer than the first lease
+        block(25.0)
         await asyncio.sleep(0)
         steps.append("two")
 
     async with rapid.singleton(stage, run, name=""):
-        stage.renew(1, 0.1)
+        stage.renew(1, 20.0)
         await until(lambda: steps)
 
 
-async def test_work_that_does_not_end_in_time_is_logged_and_counted(job: Job) -> None:
+@virtual
+async def test_work_that_does_not_end_in_time_is_logged_and_counted(network) -> None:
+    job = Job()
     stage = Stage(lease=1.0)
     stage.tell(change(1))
     job.may_end.clear()

@@ -116,6 +116,7 @@ async def test_the_function_can_be_allowed_to_run_without_a_quorum(stage: Stage,
         rapid.singleton(stage, job, name="", exclusive=False, stop_on_quorum_lost=False),
         following(stage) as told,
     ):
+        await until(lambda: job.running)
         stage.tell(QuorumLost(1))
         await until(lambda: QuorumLost(1) in told)
         assert job.running

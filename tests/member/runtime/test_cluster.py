@@ -10,6 +10,7 @@ import pytest
 
 import rapid
 from rapid import Cluster, Endpoint, Member, Settings, ViewChange
+from rapid._member.process.loop_thread import loop_thread
 from rapid._member.runtime.member_run import MemberRun
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId
@@ -99,10 +100,16 @@ async def test_one_that_only_listens_can_be_closed() -> None:
 
 async def test_a_start_does_not_wait_for_a_bind_under_way() -> None:
     cluster = Cluster(ANY)
-    binding = asyncio.create_task(cluster.bind())
-    await asyncio.sleep(0)
-    with pytest.raises(rapid.StateError, match="not returned yet"):
-        await cluster.start()
+    may_bind = threading.Event()
+    loop_thread().enter().call_soon_threadsafe(may_bind.wait)  # the library's thread does the binding
+    try:
+        binding = asyncio.create_task(cluster.bind())
+        await asyncio.sleep(0)
+        with pytest.raises(rapid.StateError, match="not returned yet"):
+            await cluster.start()
+    finally:
+        may_bind.set()
+        loop_thread().leave()
     await binding
     assert (await cluster.start()).size == 1
     await cluster.close()
