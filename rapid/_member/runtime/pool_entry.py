@@ -1,13 +1,22 @@
 """One object in a pool, and its users."""
 
 import asyncio
+import sys
 from contextlib import suppress
+from inspect import CO_COROUTINE
+from itertools import chain
 from types import EllipsisType, TracebackType
-from typing import Protocol
+from typing import Any, Protocol
+from weakref import ref
 
+from rapid._base.concurrency.awaits import follow_awaits
+from rapid._base.concurrency.blocks import is_inside
 from rapid.errors import StateError
 from rapid.overlay.member import Member
 from rapid.views.hashing import RingKey
+
+type Target = RingKey | Member | EllipsisType
+"""The argument of :meth:`Pool.use`. An endpoint and a node id have the types of keys."""
 
 
 class Lender[Value](Protocol):
@@ -15,7 +24,7 @@ class Lender[Value](Protocol):
 
     _loop: asyncio.AbstractEventLoop | None
 
-    def _acquire(self, user: Use[Value], key: RingKey | Member | EllipsisType) -> Entry[Value]: ...
+    def _acquire(self, user: Use[Value], key: Target) -> Entry[Value]: ...
 
     def _release(self, user: Use[Value], entry: Entry[Value]) -> None: ...
 
@@ -34,15 +43,13 @@ class Entry[Value]:
 
     @property
     def is_due(self) -> bool:
-        """Whether to close the object now. Only the close can end the requests of threads."""
-        if self.is_aborted:
-            return not any(user.is_async for user in self.users)
+        """Whether to close the object now. A client that is closed during a request may send it again."""
         return self.is_retired and not self.users
 
     def abort(self, reason: str) -> None:
         if not self.is_aborted:
             self.is_aborted = True
-            for user in self.users:
+            for user in tuple(self.users):  # a garbage collection may end a generator's use
                 user.interrupt(reason)
 
 
@@ -51,14 +58,14 @@ class Use[Value]:
 
     _entry: Entry[Value] | None = None
     _loop: asyncio.AbstractEventLoop | None = None
-    _limit: asyncio.Timeout | None = None
+    _task: ref[asyncio.Task[Any]] | None = None
+    """The task that has entered. Weak, or its traceback would keep a dropped generator from exiting."""
+    _caller: ref[Any] | None = None
+    """The coroutine that has entered, which a tracer's wrapper may hide from the task's chain of awaits."""
+    _cancelled: asyncio.Task[Any] | None = None
 
-    def __init__(self, pool: Lender[Value], key: RingKey | Member | EllipsisType) -> None:
+    def __init__(self, pool: Lender[Value], key: Target) -> None:
         self._pool, self._key = pool, key
-
-    @property
-    def is_async(self) -> bool:
-        return self._loop is not None
 
     def __enter__(self) -> Value:
         if self._pool._loop is not None and self._pool._loop is asyncio._get_running_loop():
@@ -72,31 +79,38 @@ class Use[Value]:
     async def __aenter__(self) -> Value:
         self._loop = asyncio.get_running_loop()
         value = self._acquire()
-        self._limit = await asyncio.timeout(None).__aenter__()
+        if (task := asyncio.current_task()) is not None:
+            self._task = ref(task)
+            self._cancelling = task.cancelling()
+            frame = sys._getframe(1)
+            if frame.f_code.co_flags & CO_COROUTINE:
+                self._caller = ref(frame.f_generator)
         return value
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        assert self._limit is not None, "it was entered"
-        limit, self._limit = self._limit, None
-        try:
-            await limit.__aexit__(kind, error, trace)
-        except TimeoutError:
-            raise ConnectionError(f"{self._reason}; a request may have run") from error
-        finally:
-            self.__exit__()
+        self._task = None
+        self.__exit__()
+        if self._cancelled is not None and self._cancelled.uncancel() <= self._cancelling:
+            error = error or sys.exception()  # a wrapper may exit through AsyncExitStack.aclose()
+            if isinstance(error, asyncio.CancelledError):
+                raise ConnectionError(f"{self._reason}; a request may have run") from error
 
     def interrupt(self, reason: str) -> None:
-        """End an ``async with`` block with a ``ConnectionError``. Thread-safe."""
+        """End the block with a ``ConnectionError``, if its task waits inside it. Thread-safe."""
         self._reason = reason
         if self._loop is not None:
             with suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(self._expire)
+                self._loop.call_soon_threadsafe(self._cancel)
 
-    def _expire(self) -> None:
-        if self._limit is not None:
-            self._limit.reschedule(0)
+    def _cancel(self) -> None:
+        task = self._task and self._task()
+        if task is None or task.done():
+            return
+        coroutines = chain([self._caller and self._caller()], follow_awaits(task.get_coro()))
+        if is_inside(self, coroutines) and task.cancel():
+            self._cancelled = task
 
     def _acquire(self) -> Value:
         if self._entry is not None:

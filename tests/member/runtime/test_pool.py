@@ -2,15 +2,17 @@
 
 import asyncio
 from collections import Counter
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, ExitStack, suppress
 from threading import Event
 
 import pytest
 
 import rapid
+from rapid._member.runtime import pool as pool_module
+from rapid._member.runtime import pool_addresses
 from rapid.protocol.lease.offers import IDLE
 from rapid.testing import virtual
-from tests.support.waiting import wait_until
+from tests.support.waiting import until, wait_until
 
 
 class Connection:
@@ -83,6 +85,54 @@ async def test_only_matching_members_are_in_it(network):
         for key in ((), ("key",)):
             with pytest.raises(rapid.PlacementError, match="no member has the role 'wbe'"):
                 await borrow(pool, *key)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [lambda m: m.endpoint, lambda m: str(m.endpoint), lambda m: tuple(m.endpoint), lambda m: m.node_id],
+    ids=["endpoint", "text", "pair", "node id"],
+)
+@virtual
+async def test_each_name_of_a_member_selects_it_or_nobody(network, name):
+    servers, client = await start(network, "abc")
+    worker = await network.add(metadata={"role": "worker"})
+    async with client.pool(Connection, role="web") as pool:
+        servers += [await network.add(metadata={"url": url, "role": "web"}) for url in "de"]
+        await client.wait_for(6)
+        assert [(await borrow(pool, name(server.me))).url for server in servers] == list("abcde")
+        with pytest.raises(rapid.PlacementError, match="ring excludes it"):
+            await borrow(pool, name(worker.me))
+        gone = servers[0].me
+        await network.stop(servers[0])
+        await client.wait_for(predicate=lambda view: gone not in view)
+        with pytest.raises(rapid.PlacementError, match="left or failed"):
+            await borrow(pool, name(gone))
+
+
+@virtual
+async def test_a_key_may_look_like_an_address_but_an_endpoint_is_no_key(network):
+    _, client = await start(network)
+    async with client.pool(Connection) as pool:
+        for key in ("user:42", "203.0.113.9:7400", ("tenant", 7), bytes(16)):
+            assert await borrow(pool, key) is await borrow(pool, client.view.ring().owner(key))
+        with pytest.raises(rapid.PlacementError, match="203.0.113.9:7400 is not in the pool"):
+            await borrow(pool, rapid.Endpoint("203.0.113.9", 7400))
+
+
+@virtual
+async def test_only_the_oldest_former_addresses_are_forgotten(network, monkeypatch):
+    monkeypatch.setattr(pool_addresses, "REMEMBERED", 1)
+    (server,), client = await start(network, "a")
+    async with client.pool(Connection) as pool:
+        former = []
+        for _ in range(4):
+            passing = await network.add(metadata={"url": "b"}, votes=False)
+            former.append(str(passing.endpoint))
+            await client.wait_for(2)
+            await network.stop(passing)
+            await network.until(lambda: len(pool) == 1)
+        assert pool._addresses.find(str(server.endpoint)) == server.endpoint
+        assert [pool._addresses.find(text) is None for text in former] == [True, True, False, False]
 
 
 @virtual
@@ -340,7 +390,7 @@ async def test_a_failing_factory_fails_the_entry_and_later_only_the_keys_of_its_
         assert client.stats["callbacks_failed"]
         assert {(await borrow(pool)).url for _ in range(5)} == set("abcd")
         key = next(key for key in range(1000) if client.view.ring().owner(key) == stranger.me)
-        with pytest.raises(rapid.PlacementError, match="factory has failed"):
+        with pytest.raises(rapid.PlacementError, match=r"KeyError\('url'\)"):
             await borrow(pool, key)
     opened = []
 
@@ -350,6 +400,53 @@ async def test_a_failing_factory_fails_the_entry_and_later_only_the_keys_of_its_
     with pytest.raises(ZeroDivisionError):
         await client.pool(fail_late, role="web").__aenter__()
     assert [connection.closed for connection in opened] == [1, 1]
+
+
+@virtual
+async def test_a_failed_factory_is_tried_again_once_a_second_and_logged_once(network):
+    attempts, is_broken = [], False
+
+    def connect(member):
+        attempts.append(member)
+        if is_broken:
+            raise OSError("too many open files")
+        return Connection(member)
+
+    (server,), client = await start(network, "a")
+    async with client.pool(connect) as pool:
+        is_broken = True
+        await server.update(set={"url": "b"})
+        await network.until(lambda: len(attempts) == 2)
+        await asyncio.sleep(60)
+        assert len(attempts) == 2  # nobody needed it
+        for key in 15 * [(), ("key",), (server.me,)]:
+            with pytest.raises(rapid.PlacementError, match="OSError.*too many open files"):
+                await borrow(pool, *key)
+            await asyncio.sleep(0.1)
+        assert (len(attempts), client.stats["callbacks_failed"]) == (2 + 5, 1)
+        is_broken = False
+        await asyncio.sleep(1)
+        assert (await borrow(pool)).url == "b"
+
+
+@virtual
+async def test_a_factory_that_fails_slowly_is_tried_rarely(network, monkeypatch):
+    attempts, clock = [], pool_module.clock
+    monkeypatch.setattr(pool_module, "clock", lambda: clock() + 2 * len(attempts))  # each blocks for 2 s
+
+    def connect(member):
+        if member.metadata["url"] == "b":
+            attempts.append(member)
+            raise TimeoutError
+        return Connection(member)
+
+    _, client = await start(network, "a")
+    async with client.pool(connect) as pool:
+        await network.add(metadata={"url": "b"})
+        for _ in range(100):
+            await borrow(pool)
+            await asyncio.sleep(1)
+    assert 2 <= len(attempts) <= 4
 
 
 @virtual
@@ -407,23 +504,20 @@ def create(**options):
     return rapid.blocking.Cluster("127.0.0.1:0", settings=rapid.Settings.local(), **options)
 
 
-def test_a_threads_object_closes_after_a_leave_with_its_user_and_after_a_failure_at_once():
-    with create() as first, first.pool(Session) as pool:
-        with create(seeds=[first.endpoint], votes=False) as second:
-            first.wait_for(2, timeout=30)
-            with pool.use(second.me) as left:
-                second.leave()
-                wait_until(lambda: len(pool) == 1)
-                assert not left.closed.wait(0.1)
-            assert left.closed.wait(30)
-        with create(seeds=[first.endpoint], votes=False) as third:
-            first.wait_for(2, timeout=30)
-            with pool.use(third.me) as failed:
-                third.close()
-                assert failed.closed.wait(30)
-        with pool.use() as kept:
-            assert not kept.closed.is_set()
-    assert kept.closed.is_set()
+def test_a_threads_object_stays_open_through_a_leave_a_failure_and_the_exit():
+    with create() as first, ExitStack() as late_user:
+        with first.pool(Session) as pool:
+            for end in ("leave", "close"):
+                with create(seeds=[first.endpoint], votes=False) as second:
+                    first.wait_for(2, timeout=30)
+                    with pool.use(second.me) as session:
+                        getattr(second, end)()
+                        wait_until(lambda: len(pool) == 1)
+                        assert not session.closed.wait(0.1)
+                    assert session.closed.wait(30)
+            kept = late_user.enter_context(pool.use())
+        assert not kept.closed.is_set()
+    assert kept.closed.wait(30)
 
 
 async def test_threads_can_use_the_pool_of_an_event_loop():
@@ -438,6 +532,25 @@ async def test_threads_can_use_the_pool_of_an_event_loop():
     loop = asyncio.get_running_loop()
     async with rapid.Cluster("127.0.0.1:0") as cluster, cluster.pool(Session) as pool:
         assert await asyncio.to_thread(route)
+
+
+async def test_a_threads_use_has_the_loop_try_a_failed_factory_again(monkeypatch):
+    def connect(member):
+        asyncio.get_running_loop()
+        if next(failures, False):
+            raise OSError
+        return Session(member)
+
+    def route():
+        with suppress(rapid.PlacementError), pool.use():
+            return True
+
+    monkeypatch.setattr(pool_module, "RETRY_PAUSE", 0.05)
+    failures = iter([False, True, True])
+    async with rapid.Cluster("127.0.0.1:0") as cluster, cluster.pool(connect) as pool:
+        await cluster.update(set={"load": "1"})
+        await until(lambda: cluster.stats["callbacks_failed"])
+        await asyncio.to_thread(wait_until, route)
 
 
 def test_a_hanging_close_on_a_thread_delays_neither_the_others_nor_the_exit():

@@ -1,4 +1,4 @@
-"""The pool with real httpx, aiohttp and gRPC: a failure ends each request, and nothing else cuts one."""
+"""The pool with real client libraries: a failure ends each plain request, and nothing else cuts one."""
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -153,16 +153,36 @@ async def test_requests_finish_through_an_update_and_a_leave(pair, connect, send
         assert await collect_errors(requests) == 2 * REQUESTS * [None]
 
 
-@pytest.mark.first_case
+@each_library
+async def test_a_generator_that_yields_in_the_block_finishes_despite_a_failure(pair, connect, send, sent):
+    async def stream():
+        async with pool.use() as client:
+            yield "begun"
+            await send(client)
+            yield "answered"
+
+    async def read():
+        return [line async for line in stream()]
+
+    cluster, backend = pair
+    async with cluster.pool(connect, role="web") as pool:
+        readers = [asyncio.create_task(read()) for _ in range(REQUESTS)]
+        await backend.fail_after(sent)
+        await until(lambda: not pool)
+        await asyncio.sleep(0.05)  # for an interruption or a close, which must not come
+        backend.released.set()
+        assert await collect_errors(readers) == REQUESTS * [["begun", "answered"]]
+
+
 @pytest.mark.parametrize(
-    ("connect", "send", "error"),
+    ("connect", "send"),
     [
-        (connect_httpx(httpx.Client, httpx), lambda client: client.get("/", timeout=3), httpx.TransportError),
-        (partial(connect_grpc, library=grpc), call, grpc.RpcError),
+        (connect_httpx(httpx.Client, httpx), lambda client: client.get("/")),
+        (partial(connect_grpc, library=grpc), call),
     ],
-    ids=["httpx by its timeout", "grpc by its close"],
+    ids=["httpx", "grpc"],
 )
-async def test_a_request_on_a_thread_ends(pair, connect, send, error):
+async def test_a_request_on_a_thread_gets_its_answer_despite_a_failure(pair, connect, send):
     def request():
         with pool.use() as client:
             send(client)
@@ -171,5 +191,7 @@ async def test_a_request_on_a_thread_ends(pair, connect, send, error):
     async with cluster.pool(connect, role="web") as pool:
         running = asyncio.create_task(asyncio.to_thread(request))
         await backend.fail_after(1)
-        (raised,) = await collect_errors([running])
-        assert isinstance(raised, error)
+        await until(lambda: not pool)
+        await asyncio.sleep(0.05)  # for a close, which must not come
+        backend.released.set()
+        assert (await collect_errors([running]), backend.arrived) == ([None], 1)
