@@ -15,6 +15,7 @@ from rapid._tools.agent.admin_access import AdminAccess
 from rapid.admin import Admin
 from rapid.detection.alert import AlertReason, Status
 from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.messages import JoinCause
 from rapid.views.view import Evicted, QuorumLost, RejoinDelayed
 from tests.support.waiting import until
 
@@ -588,6 +589,7 @@ async def test_the_header_names_the_rarer_problems(monkeypatch: pytest.MonkeyPat
     lock = {"block": "", "name": "invoice", "seconds": 99, "limit": 1}
     failure = {"endpoint": peer, "age": 1, "reason": "refused", "planned": False}
     refusal = {"endpoint": peer, "age": 1, "reason": "k differs", "observer": None, "source": None}
+    refusal["cause"] = JoinCause.of_setting("k").name
     states = {
         "Leaving": {"state": "leaving"},
         "Merging": {"state": "merging"},
