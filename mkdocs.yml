@@ -46,6 +46,7 @@ hooks: [docs/generate/site.py]
 nav:
   - Start:
       - Home: index.md
+      - contents.md
       - tutorial.md
       - concepts.md
       - limits.md

@@ -83,6 +83,10 @@ def test_links_lead_from_the_readme_to_every_page() -> None:
     assert {*PAGES} - reached == set()
 
 
+def test_the_readme_has_at_most_forty_links() -> None:
+    assert len(list(targets(ROOT / "README.md"))) <= 40
+
+
 def test_the_readme_links_to_no_host_but_that_of_the_paper() -> None:
     (paper,) = (target for target in targets(ROOT / "README.md") if "://" in target)
     assert f"url: {paper}\n" in (ROOT / "CITATION.cff").read_text(encoding="utf-8")
