@@ -5,6 +5,7 @@ The task that has entered a block need not be inside it. A generator may have yi
 ``__aexit__`` that converts it to an error.
 """
 
+import dis
 import gc
 from collections.abc import Iterable
 from contextlib import AsyncExitStack, _AsyncGeneratorContextManager
@@ -12,7 +13,6 @@ from functools import lru_cache
 from itertools import pairwise
 from types import AsyncGeneratorType, CodeType, FunctionType
 from typing import Any
-lazy import dis
 
 _EXIT_ON_ERROR = ["PUSH_EXC_INFO", "WITH_EXCEPT_START", "GET_AWAITABLE"]
 """The first instructions of the exception handler of an ``async with`` statement."""
