@@ -124,7 +124,8 @@ class Service:
             winner = self.find_winner(key)
             ended = -inf if winner == cache.MISSING else writes[winner.value].acknowledged
             for value, write in writes.items():
-                if ended < write.began <= write.acknowledged < inf and not write.is_lost:
+                is_later = value != winner.value and ended <= write.began
+                if is_later and write.acknowledged < inf and not write.is_lost:
                     if len(killed := self._list_killed_holders(key, write)) >= 2:
                         self.excused += 1
                     else:

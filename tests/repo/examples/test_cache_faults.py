@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from itertools import count
 
 import pytest
@@ -139,6 +140,29 @@ async def test_a_write_replaces_one_from_a_clock_that_is_ahead(network):
     await service.check_at_rest()
 
 
+@virtual(patch_time=True)
+async def test_a_write_waits_for_the_owner_that_alone_has_the_previous_one(network):
+    service = Service(network)
+    _, holder = await service.start(2)
+    network.jump(holder, 3600)
+    assert await service.write("key", service.running[1])
+    writer = service.running[0]
+    writer.cache.entries["key"] = cache.MISSING  # as on a new owner
+    network.block(holder, cache.CALL_TIMEOUT + 1)
+    assert await service.write("key", writer)
+    await service.check_at_rest()
+    assert not service.misdated
+
+
+@virtual(patch_time=True)
+async def test_a_write_returns_only_when_both_owners_hold_it(network):
+    service = Service(network)
+    await service.start(2)
+    writer, behind = service.running
+    behind.cache.view = replace(behind.cache.view, version=1)  # so it answers reads, and refuses copies
+    assert not await service.write("key", writer)
+
+
 @pytest.mark.parametrize("obstacle", ["last replica", "sick successor", "cut off"])
 @virtual(patch_time=True)
 async def test_a_drain_that_cannot_finish_raises(network, obstacle):
@@ -194,3 +218,54 @@ async def test_the_oracle_notices_a_replica_that_drops_unconfirmed_keys(network,
     await replace_all(network, service)
     with pytest.raises(AssertionError):
         service.check()
+
+
+@asynccontextmanager
+async def by_hand(network):
+    """Yield three replicas without their tasks, and a key that the first holds but does not own."""
+    members = await network.start(3, metadata={"role": "cache"})
+    replicas = [cache.Cache(member) for member in members]
+    ring = cache.ring_of(members[0].view)
+    key = next(key for key in map(str, count()) if members[0].me not in ring.owners(key))
+    async with replicas[0].peers, replicas[1].peers, replicas[2].peers:
+        replicas[0].entries[key], replicas[0].confirmed[key] = cache.Entry(1, "old"), set()
+        yield replicas, key
+
+
+@virtual
+async def test_an_owner_confirms_only_in_the_senders_view(network):
+    async with by_hand(network) as ((sender, owner, _), key):
+        owner.view = await owner.cluster.update(remove=["role"])
+        await sender.send(sender.view, owner.cluster.me, [key])
+        assert not sender.confirmed[key]
+
+
+@pytest.mark.parametrize("change", [None, "value", "view"])
+@virtual
+async def test_a_confirmation_does_not_count_after_a_change_during_its_call(network, change):
+    async with by_hand(network) as ((sender, owner, _), key):
+        later = await sender.cluster.update(set={"any": "thing"})
+        sending = asyncio.create_task(sender.send(sender.view, owner.cluster.me, [key]))
+        await asyncio.sleep(0)
+        if change == "value":
+            sender.entries[key] = cache.Entry(2, "new")
+        elif change == "view":
+            sender.view = later
+        await sending
+        assert bool(sender.confirmed[key]) is (change is None)
+
+
+@pytest.mark.parametrize("skips", [False, True])
+@virtual
+async def test_a_confirmation_lapses_if_its_owner_has_lost_the_key_in_any_view(network, skips):
+    async with by_hand(network) as ((sender, owner, _), key):
+        await sender.send(sender.view, owner.cluster.me, [key])
+        async with asyncio.TaskGroup() as tasks:
+            following = None if skips else tasks.create_task(sender.follow())
+            await owner.cluster.update(remove=["role"])
+            await owner.cluster.update(set={"role": "cache"})
+            await asyncio.sleep(1)
+            following = following or tasks.create_task(sender.follow())
+            await network.until(lambda: sender.view == owner.cluster.view)
+            following.cancel()
+        assert not sender.confirmed[key]
