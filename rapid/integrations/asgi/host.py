@@ -85,8 +85,7 @@ class Host:
 
         self.log_exception(error, scope)  # the handler may raise another one
         app = self._app
-        kind: Any = getattr(sys.modules.get("starlette.applications"), "Starlette", ())
-        if isinstance(app, kind):
+        if hasattr(app, "user_middleware"):  # OpenTelemetry replaces Starlette's class with a subclass
             found = [handler for key, handler in app.exception_handlers.items() if key in (500, Exception)]
             layer = sys.modules["starlette.middleware.errors"].ServerErrorMiddleware
             await layer(fail, handler=found[-1] if found else None, debug=app.debug)(
