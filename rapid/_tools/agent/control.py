@@ -10,7 +10,7 @@ from rapid._base.concurrency.futures import submit
 from rapid.errors import StateError, WaitTimeout
 lazy from rapid._member.runtime.clients.run import ClientRun
 lazy from rapid._member.runtime.member_run import MemberRun
-lazy from rapid._member.runtime.report_types import Report, is_in_view
+lazy from rapid._member.runtime.report_types import is_in_view
 lazy from rapid._member.runtime.services.survey import survey
 lazy from rapid._member.ticks.status import ScheduleStatus
 lazy from rapid._member.transport.status_request import NoStatus
@@ -136,32 +136,41 @@ class MemberControl:
         return await _run_on_library_loop(self._ask_others(run, address), run)
 
     async def assess(self) -> Assessment:
-        """Return the member's own report, and that of a voter, which knows who has failed."""
+        """Return one reading of the member's state, and the report of a voter, which knows who has failed."""
+        status = self.status
         try:
             run = self._cluster._services.require_bound()
         except StateError:
-            return Assessment()
-        if not self.status.state.is_live:
-            return Assessment()
-        own = None if isinstance(run, ClientRun) else await _run_on_library_loop(_describe(run), run)
-        status = self.status
+            return Assessment(status)
+        if not status.state.is_live:
+            return Assessment(status)
+        if isinstance(run, ClientRun):
+            known = Assessment(status)
+        else:
+            known = await _run_on_library_loop(self._read_state(run), run)
         following = (MemberState.HEALTHY, MemberState.QUORUM_LOST, MemberState.DISCONNECTED)
-        if status.view is None or status.state not in following:
-            return Assessment(status.view, own)
-        if own is not None and is_in_view(own) and _votes(status.view, run.endpoint):
-            return Assessment(status.view, own, own)
-        return (await self._ask_voters(run, status.view, own))._replace(own=own)
+        if known.view is None or known.status.state not in following:
+            return known
+        if known.own is not None and is_in_view(known.own) and _votes(known.view, run.endpoint):
+            known = known._replace(voter=known.own)
+        return known if known.has_majority else await self._ask_voters(run, known)
 
-    async def _ask_voters(self, run: MemberRun | ClientRun, view: View, own: Report | None) -> Assessment:
+    async def _read_state(self, run: MemberRun) -> Assessment:
+        """Read the report and the status in one step of the library's loop, so that they agree."""
+        encode = run.transport.status.describe
+        own = None if encode is None else parse_report(encode(True))
+        return Assessment(self.status, own)
+
+    async def _ask_voters(self, run: MemberRun | ClientRun, known: Assessment) -> Assessment:
         clock = asyncio.get_running_loop().time
         async with self._assessing:
             if self._assessment is not None:
                 expires, last = self._assessment
-                if clock() < expires and last.view is view:
-                    return last
+                if clock() < expires and last.view is known.view:
+                    return known._replace(voter=known.voter or last.voter, waiting=last.waiting)
             self._voters = self._voters or VoterQuery(ASKING_TIMEOUT)
             server = run.server if isinstance(run, ClientRun) else None
-            found = await _run_on_library_loop(self._voters.assess(run.transport, view, own, server), run)
+            found = await _run_on_library_loop(self._voters.assess(run.transport, known, server), run)
             self._assessment = clock() + REUSED, found
             return found
 
@@ -208,11 +217,6 @@ class MemberControl:
 def _votes(view: View, endpoint: Endpoint) -> bool:
     member = view.member(endpoint)
     return member is not None and member.votes
-
-
-async def _describe(run: MemberRun) -> Report | None:
-    encode = run.transport.status.describe
-    return None if encode is None else parse_report(encode(True))
 
 
 async def _run_on_library_loop[T](coroutine: Coroutine[Any, Any, T], run: MemberRun | ClientRun) -> T:

@@ -9,6 +9,7 @@ from rapid._tools.agent.events import Events
 from rapid._tools.agent.reports import Report, now
 from rapid._tools.agent.view_history import ViewHistory
 from rapid.detection.failure_detector import WindowedDetector
+lazy from rapid._tools.agent.outages import OutageQuery
 lazy from rapid.cluster import Cluster
 lazy from rapid.detection.alert import Alert
 lazy from rapid.overlay.configuration import Configuration
@@ -19,13 +20,17 @@ ALERT_DELAY = 0.05
 
 
 class Recorder:
-    """Records one member's changes and alerts on one event loop. Any other loop may read the results."""
+    """Records one member's changes and alerts on one event loop. Any other loop may read the results.
 
-    def __init__(self, cluster: Cluster) -> None:
+    Without ``asks_voters``, a client or a non-voter does not ask who was down in an outage.
+    """
+
+    def __init__(self, cluster: Cluster, *, asks_voters: bool = True) -> None:
         settings, detector = cluster.settings, cluster._options.failure_detector
         default = WindowedDetector(settings.detector_window, settings.detector_failures)
         name = getattr(detector, "__name__", None) or repr(detector or default)
-        self.history = ViewHistory(settings.k, name, cluster._feed.journal.planned_stops)
+        self.history = ViewHistory(settings.k, name, cluster._feed.journal)
+        self._outages = OutageQuery(self.history, cluster._feed.ended) if asks_voters else None
         self._cluster = weakref.ref(cluster)  # a recorder must not keep its member alive
         self.events = Events()
         self._alerts: list[Report] = []
@@ -37,6 +42,8 @@ class Recorder:
         if cluster is not None and view is not None:
             me = view.member(cluster.endpoint)
             self.history.hears_alerts = me is not None and me.votes
+            if self._outages is not None and not self.history.hears_alerts:
+                self._outages.follow(cluster, change, view)
         self.events.append(report := self.history.changed(change, t))
         return report
 

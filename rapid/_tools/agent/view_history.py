@@ -2,23 +2,26 @@
 
 import time
 from collections import defaultdict, deque
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
 
 from rapid._member.parsing import normalize_address
 from rapid._member.process.clock import clock
+from rapid._member.runtime.journal import OUTAGES, Journal, Origin
 from rapid._tools.agent.metadata import without_marks
 from rapid._tools.agent.reports import Report, as_alert, as_report
 from rapid._tools.agent.work_survey import Workers
 from rapid.detection.alert import Alert, Status
+from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.cut import Removal
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import Endpoint, Member
 from rapid.overlay.rings import backward_ring, rings_of
 from rapid.protocol.lease.offers import is_idle
 from rapid.views.removals import Removed
 from rapid.views.status import MemberState
 from rapid.views.view import Change, View, ViewChange, ViewGap
-lazy from rapid._member.runtime.member_report import RECENT
+lazy from rapid._member.runtime.member_report import RECENT, list_outages
+lazy from rapid._member.runtime.report_types import Outage
 
 VIEWS = 512
 """The number of changes to keep."""
@@ -29,8 +32,14 @@ ALERTS = 50_000
 EPOCHS = 4
 """The number of views whose alerts are kept. Alerts about the next view may arrive before that view."""
 
-type Origin = tuple[str, int]
-"""The cluster id and version of the view that an alert is about."""
+
+class _Move(NamedTuple):
+    """A member of the previous cluster. Its outcome changes when it follows, or when a voter names it."""
+
+    removal: dict[str, Any]
+    reasons: set[str | None]
+    """The reasons of this member's alerts about it."""
+    is_in_first_view: bool
 
 
 class ViewHistory:
@@ -41,13 +50,11 @@ class ViewHistory:
     Args:
         k: The number of rings.
         failure_detector: Describes the failure detector of this member.
-        planned_stops: The node id and view version of each removal that followed an announced stop.
+        journal: The member's own record of planned stops and outages.
     """
 
-    def __init__(
-        self, k: int, failure_detector: str, planned_stops: Container[tuple[NodeId, int]] = ()
-    ) -> None:
-        self._planned_stops = planned_stops
+    def __init__(self, k: int, failure_detector: str, journal: Journal | None = None) -> None:
+        self._journal = journal or Journal()
         self.k = k
         self.failure_detector = failure_detector
         self.view: View | None = None
@@ -64,10 +71,13 @@ class ViewHistory:
         """The version of the view in which each member joined, if this history has seen the join."""
         self._complete_since = 0
         """The version since which this history is complete: its first view, or the one after a gap."""
-        self._behind: dict[Endpoint, dict[str, Any]] = {}
-        """The removals of the last cluster's members that have not followed into this one yet."""
-        self._suspects: tuple[View | None, Mapping[str, str | None]] = None, {}
-        """A view, and the members that a voter last found unreachable in it."""
+        self._moved_from: Origin | None = None
+        """The last view of the previous cluster."""
+        self._moves: dict[Endpoint, _Move] = {}
+        self._behind: set[Endpoint] = set()
+        """The previous cluster's members that have not followed into this one yet."""
+        self._told = BoundedDict[Origin, dict[str, Any]](OUTAGES)
+        """The outages that voters have described to this client or non-voter."""
         self._cached_rings: tuple[View, list[list[int]]] | None = None
 
     def alerted(self, origin: Origin, alert: Alert) -> Report:
@@ -84,9 +94,33 @@ class ViewHistory:
             kept.append((t, alert))
         return as_alert(t, alert)
 
-    def suspect(self, view: View, suspects: Mapping[str, str | None]) -> None:
-        """Record whom a voter finds unreachable, and why. Any thread may call this."""
-        self._suspects = view, suspects
+    def add_outage(self, outage: Outage, voter: Endpoint) -> None:
+        """Record a voter's account of an outage in one of this history's views.
+
+        It replaces this member's own account, which may lack some names. Of several voters, the one that
+        reached the most members counts.
+        """
+        origin = cluster_id, version = outage["cluster_id"], outage["version"]
+        views = {
+            (change["cluster_id"], change["version"]): change for change in self.changes if "view" in change
+        }
+        following = views.get((cluster_id, version + 1))
+        # if the others went on without this voter, then they had a majority, and it was cut off
+        if origin not in views or (following is not None and str(voter) in following["removed"]):
+            return
+        known = self._told.get(origin)
+        if known is None or len(outage["suspects"]) < len(known["suspects"]):
+            self._told[origin] = _date_outage(outage, str(voter))
+            if origin == self._moved_from:
+                self._explain_moves()
+
+    def list_outages(self) -> list[dict[str, Any]]:
+        """Return the views without a majority in order, each with the members that were unreachable."""
+        own = {
+            (one["cluster_id"], one["version"]): _date_outage(one, None)
+            for one in list_outages(self._journal)
+        }
+        return sorted((own | self._told.copy()).values(), key=lambda outage: outage["t"])
 
     def changed(self, change: Change, t: float | None = None) -> Report:
         """Record the member's next change, such as a new view, and return its report.
@@ -213,25 +247,41 @@ class ViewHistory:
                 subject = alert.subject
                 if alert.status not in (Status.UP, Status.UPDATED):
                     alerts.setdefault((subject.endpoint, subject.node_id), []).append((t_alert, alert))
-        has_moved = before is not None and before.cluster_id != view.cluster_id
-        if has_moved:
-            self._behind = {}
-        suspected_in, suspects = self._suspects
+        moves = {}
         for removal in removed:
             about = alerts.get((removal.endpoint, removal.node_id), [])
             record = self._add_removal(t, removal, (view.cluster_id, view.version), skipped, about)
-            if has_moved:
-                told = suspects.get(str(removal.endpoint)) if suspected_in is before else None
-                reasons = {told, *(alert.reason.name.lower() for _, alert in about)}
-                record["outcome"] = _explain_move(reasons, removal.endpoint in view)
-                if record["outcome"] == "failed":
-                    record["reason"] = "refused" if "refused" in reasons else "silent"
-            if record["outcome"] == "behind":
-                self._behind[removal.endpoint] = record
+            reasons: set[str | None] = {alert.reason.name.lower() for _, alert in about}
+            moves[removal.endpoint] = _Move(record, reasons, removal.endpoint in view)
             if removal.endpoint not in view:
                 self._since.pop(removal.endpoint, None)
-        for endpoint in [endpoint for endpoint in self._behind if endpoint in view]:
-            self._behind.pop(endpoint)["outcome"] = "moved" if self.hears_alerts else "replaced"
+        followers = {endpoint for endpoint in self._behind if endpoint in view}
+        if before is not None and before.cluster_id != view.cluster_id:
+            self._moved_from = before.cluster_id, before.version
+            self._moves = moves
+            self._behind = {endpoint for endpoint in moves if endpoint not in view}
+            self._explain_moves()
+        elif followers:
+            self._behind -= followers
+            self._explain_moves()
+
+    def _explain_moves(self) -> None:
+        """Set the outcome of each member of the previous cluster."""
+        suspects = {
+            suspect["endpoint"]: suspect["reason"]
+            for outage in self.list_outages()
+            if (outage["cluster_id"], outage["version"]) == self._moved_from
+            for suspect in outage["suspects"]
+        }
+        knows_all = self.hears_alerts or self._moved_from in self._told
+        for endpoint, (removal, heard, is_in_first_view) in self._moves.items():
+            reasons = heard | {suspects.get(str(endpoint))}
+            outcome = _explain_move(reasons, is_in_first_view)
+            if outcome == "behind" and endpoint not in self._behind:
+                outcome = "moved" if knows_all and str(endpoint) not in suspects else "replaced"
+            if outcome == "failed":
+                removal["reason"] = "refused" if "refused" in reasons else "silent"
+            removal["outcome"] = outcome
 
     def _add_removal(
         self,
@@ -243,7 +293,7 @@ class ViewHistory:
     ) -> dict[str, Any]:
         """Store and return a removal. ``skipped`` is None unless it was found after a gap."""
         reports = [as_alert(at, alert) for at, alert in alerts]
-        is_planned = (removal.node_id, origin[1]) in self._planned_stops
+        is_planned = (removal.node_id, origin[1]) in self._journal.planned_stops
         outcome = "missed" if skipped is not None else "stopped" if is_planned else "failed"
         record = {
             "t": t,
@@ -272,6 +322,17 @@ class ViewHistory:
             # the view in which it joined is unknown
             self._since.pop(member.endpoint, None)
         return change.removed
+
+
+def _date_outage(outage: Outage, voter: str | None) -> dict[str, Any]:
+    """Return an outage with its Unix time in place of its age. ``voter`` is None for this member."""
+    return {
+        "t": time.time() - outage["age"],
+        "cluster_id": outage["cluster_id"],
+        "version": outage["version"],
+        "suspects": outage["suspects"],
+        "voter": voter,
+    }
 
 
 def _explain_move(reasons: set[str | None], has_followed: bool) -> str:

@@ -1,6 +1,8 @@
 """The pages of real processes in Chromium, through a lost quorum and back."""
 
+import asyncio
 import re
+import signal
 import time
 from contextlib import AsyncExitStack
 from datetime import datetime
@@ -16,7 +18,7 @@ from tests.tools.agent.browser import contains, count, expect, header, needs_bro
 from tests.tools.agent.test_embedded import mounted
 
 from .test_page import join, log_in, serve, start, start_seeds
-from .waiting import LAN, through, until_all_see
+from .waiting import LAN, through, until, until_all_see
 
 pytestmark = [needs_browser, pytest.mark.slow]
 QUICK = ("--set", "quorum_timeout=3")
@@ -26,6 +28,104 @@ RECORD = """() => {
     const note = () => failed().forEach(tile => accused.add(tile.dataset.endpoint));
     new MutationObserver(note).observe(byId("grid"), { subtree: true, childList: true, attributes: true });
 }"""
+RECORD_HEADERS = """() => {
+    window.headers = [];
+    const note = () => headers.push(`${byId("health").dataset.kind}: ${byId("state").textContent}`);
+    new MutationObserver(note).observe(byId("health"), { subtree: true, childList: true, attributes: true });
+}"""
+
+
+async def start_cluster(fleet, role, folder=None):
+    """Return five voters, a function that starts some again, and the page's URL of a process in this role."""
+    seeds = free_endpoints(5)
+
+    async def start_voters(*numbers):
+        def options(number):
+            state = () if folder is None else ("--state", str(folder / str(number)))
+            return "--listen", seeds[number], *through(seeds), *state
+
+        return [await start(fleet, *LAN, *options(number)) for number in numbers]
+
+    voters, urls = zip(*await start_voters(*range(5)), strict=True)
+    worker, url = await start(fleet, *LAN, *through(seeds), "--no-vote")
+    await until_all_see(fleet, 6, [*voters, worker])
+    if role == "client":
+        _, url = await start(fleet, "--client", *through(seeds))
+    return voters, start_voters, urls[0] if role == "voter" else url
+
+
+async def expect_outage(page, word, voters):
+    await expect(page.locator("#changes .outage b")).to_have_text([word])
+    await expect(page.locator("#changes .outage button")).to_have_text(sorted(map(str, voters)))
+
+
+@pytest.mark.parametrize("role", ["non-voter", "client", "voter"])
+async def test_the_header_stays_red_while_three_voters_are_frozen(fleet, role):
+    voters, _, url = await start_cluster(fleet, role)
+    frozen = voters[1:4]
+    async with opened(url) as page:
+        await header(page, "Healthy", "6 members")
+        await expect(page.locator("#identity")).not_to_contain_text("0.0.0.0", use_inner_text=True)
+        for agent in frozen:
+            agent.suspend()
+        await expect(page.locator("#health")).to_have_attribute("data-kind", "bad")
+        await page.evaluate(RECORD_HEADERS)
+        sampled = set()
+
+        async def sample():  # besides the page, so that some request spans each change of the state
+            while True:
+                sampled.add((await (await page.request.get(f"{url}verdict")).json())["level"])
+                await asyncio.sleep(0.1)
+
+        sampling = asyncio.create_task(sample())
+        lost = "No current view" if role == "client" else "Quorum lost"
+        await expect(page.locator("#state")).to_have_text(lost, timeout=120_000)
+        await asyncio.sleep(5)  # to show that it does not turn green
+        sampling.cancel()
+        await asyncio.gather(sampling, return_exceptions=True)
+        assert sampled == {"bad"}
+        assert set(await page.evaluate("headers")) <= {"bad: No majority", f"bad: {lost}"}
+        await page.get_by_text("Details and remedy").click()
+        await contains(page, "#remedy", "missing voters again")
+        await photograph(page, f"{role} frozen")
+        for agent in frozen:
+            agent.send(signal.SIGCONT)
+        await header(page, "Healthy", "6 members")
+        await expect_outage(page, "unreachable", frozen)
+        await photograph(page, f"{role} thawed")
+
+
+@pytest.mark.parametrize("has_files", [True, False], ids=["state files", "no files"])
+@pytest.mark.parametrize("role", ["client", "non-voter"])
+async def test_a_page_that_was_closed_names_the_voters_that_were_down(fleet, tmp_path, role, has_files):
+    voters, start_voters, url = await start_cluster(fleet, role, tmp_path if has_files else None)
+    dead = voters[1:4]
+    for agent in dead:
+        agent.kill()
+    await asyncio.sleep(5)  # the outage, which is too short for a lost quorum
+    await start_voters(1, 2, 3)
+    await until(fleet, lambda: voters[0].view["version"] != dead[0].view["version"])
+    async with opened(url) as page:
+        await expect_outage(page, "down", dead)
+        await header(page, "Healthy", "6 members")
+        if not has_files:
+            await expect(page.locator("#changes ul .failed button")).to_have_text(sorted(map(str, dead)))
+            await expect(page.locator("#changes")).not_to_contain_text("restarted, or moved")
+        await photograph(page, f"{role} unwatched{' with files' * has_files}")
+
+
+async def test_a_voter_that_has_restarted_alone_waits_for_the_others(fleet):
+    voters, start_voters, url = await start_cluster(fleet, "voter")
+    async with opened(url) as page:
+        for agent in voters[1:4]:
+            agent.kill()
+        await header(page, "Quorum lost")
+        await start_voters(1)
+        await header(page, "Quorum lost", f"waiting for the others: {voters[1]}.")
+        await expect(tile(page, voters[1])).to_contain_text("restarted, waiting")
+        await expect_failed(page, map(str, voters[2:4]))
+        await contains(page, "#remedy", "30 s")
+        await photograph(page, "restarted alone")
 
 
 async def expect_failed(page, dead):

@@ -84,7 +84,7 @@ class Stub:
 
     async def assess(self) -> Assessment:
         report = await self.describe()
-        return Assessment(self.record.view, report, report)
+        return Assessment(replace(self.status, view=self.record.view), report, report)
 
     def find_suspects(self) -> dict[Endpoint, str | None]:
         return find_suspects(self.configuration, at(0), self._heard)

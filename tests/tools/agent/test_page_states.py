@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -131,7 +132,8 @@ async def test_only_a_refused_connection_shows_that_a_member_has_failed(monkeypa
         await expect(page.locator(".tile.failed .name")).to_have_text([str(at(1))])
 
         async def assess():
-            return Assessment(stub.record.view, await stub.describe() | {"suspects": []})
+            status = replace(stub.status, view=stub.record.view)
+            return Assessment(status, await stub.describe() | {"suspects": []})
 
         monkeypatch.setattr(stub, "assess", assess)
         await header(page, "No voter answers", "cannot tell")
@@ -187,3 +189,80 @@ async def test_on_a_phone_the_details_of_a_member_cover_nothing():
         await page.locator("#changes button").first.click(trial=True)
         details, history = [await page.locator(part).bounding_box() for part in ("#member", "#history")]
         assert details["y"] + details["height"] <= history["y"]
+
+
+async def test_on_a_phone_each_control_is_large_enough_for_a_finger():
+    async with shown(formed(3)) as page:
+        await page.set_viewport_size(PHONE)
+        await tile(page, at(1)).click()
+        boxes = [await page.locator(control).bounding_box() for control in ("#filter", "#key", "#close")]
+        await page.route("**/verdict", lambda route: route.fulfill(json={"error": "no"}, status=401))
+        await header(page, "Token needed", "RAPID_ADMIN_TOKEN_FILE")
+        boxes += [await page.locator(control).bounding_box() for control in ("#token", "#login button")]
+        assert min(box["height"] for box in boxes) >= 44
+        assert await page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
+
+
+@pytest.mark.parametrize("longer", ["orders-50", "orders-5b"])
+async def test_a_shard_without_an_owner_is_not_taken_for_one_with_a_longer_name(longer):
+    stub = formed(3)
+    stub.work = {at(1): (block("orders", "orders-5"),), at(2): (block("orders", longer),)}
+    async with shown(stub) as page:
+        await contains(page, "#blocks", "orders")
+        await search(page, "orders-5", 1)
+        del stub.work[at(1)]
+        await text(page, "#found", "0 of 3")
+        await photograph(page, "no owner")
+        stub.work[at(0)] = (block("orders", "orders-5"),)
+        await search(page, "orders-5", 0)
+        await search(page, "orders-", 0, 2)
+
+
+async def test_a_search_for_failed_finds_a_removed_member():
+    stub = formed(5)
+    stub.change(removed=[at(1)])
+    stub.alert(at(2), range(10), reason=AlertReason.REFUSED)
+    async with shown(stub) as page:
+        await search(page, "failed", 1, 2)
+
+
+async def test_a_present_problem_with_work_precedes_a_member_that_has_flapped(monkeypatch):
+    stub = formed(4)
+    failure = {"endpoint": str(at(3)), "age": 60.0, "reason": "refused", "observers": [], "planned": False}
+    report = await stub.describe() | {"failures": [failure | {"version": version} for version in (1, 2)]}
+    monkeypatch.setattr(stub, "describe", AsyncMock(return_value=report))
+    async with shown(stub) as page:
+        await header(page, "Flapping member")
+        stub.work = {at(2): (block("orders", "a", hung=True),)}
+        await header(page, "Work hangs", str(at(2)))
+        stub.work = {at(2): (block("orders", "a"),)}
+        await header(page, "Flapping member")
+
+
+@pytest.mark.parametrize("has_work", [False, True])
+async def test_without_a_connection_the_work_panel_appears_only_if_there_was_work(has_work):
+    stub = formed(2)
+    grantor = block("rapid.locks:", "", kind="singleton", items=1)
+    stub.work = {at(1): (grantor,)} if has_work else {}
+    async with shown(stub) as page:
+        await header(page, "Healthy")
+        await expect(page.locator("#blocks li")).to_have_text(
+            [f"grantor of locks runs on {at(1)}"] * has_work
+        )
+        assert "rapid.locks" not in await page.inner_text("body")
+        await page.route("**/*", lambda route: route.abort())
+        await page.wait_for_function("() => work.problem && !frame")
+        await header(page, "No connection")
+        await expect(page.locator("#blocks li")).to_have_text(
+            ["Unknown: the member does not answer"] * has_work
+        )
+
+
+@pytest.mark.parametrize(("key", "places"), [("zone", "abcd"), ("topology.kubernetes.io/zone", "aabb")])
+async def test_the_page_groups_by_place_rather_than_by_version(key, places):
+    stub = Stub()
+    stub.change(
+        member(n, metadata={"app": str(n % 2), "version": str(n % 2), key: places[n]}) for n in range(4)
+    )
+    async with shown(stub) as page:
+        await expect(page.locator("#key")).to_have_value(key)

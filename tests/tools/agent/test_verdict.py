@@ -11,7 +11,7 @@ from .test_diagnosis import start, status, work
 
 
 async def verdict(member):
-    return judge(member.status, await MemberControl(member).assess())
+    return judge(await MemberControl(member).assess())
 
 
 async def until_titled(network, member, title):
@@ -62,7 +62,25 @@ def test_an_evicted_member_is_rejoining():
         network.resume(victim)
         await network.until(lambda: victim.status.state is rapid.MemberState.EVICTED)
         network.isolate(victim)
-        await until_titled(network, victim, "Rejoining")
+        found = await until_titled(network, victim, "Rejoining")
+        assert "force" not in found.remedy
+        await asyncio.sleep(60)
+        assert "force" in (await verdict(victim)).remedy
+
+    VirtualNetwork().run(main)
+
+
+def test_a_present_problem_precedes_a_member_that_has_flapped():
+    async def main(network):
+        member, _, victim = await start(network, 3, app=None)
+        for _ in range(2):
+            await network.crash(victim)
+            await network.until(lambda: member.view.size == 2)
+            victim = await network.add(victim.endpoint)
+        await until_titled(network, member, "Flapping member")
+        known = await MemberControl(member).assess()
+        warming = {"ready": False, "work_blocked": True, "reason": "no lease", "warming_up": True}
+        assert judge(known._replace(own=known.own | warming)).title == "Not ready"
 
     VirtualNetwork().run(main)
 
@@ -71,7 +89,7 @@ def test_no_member_is_green_unless_it_is_ready():
     async def main(network):
         [member] = await start(network, 1)
         known = await MemberControl(member).assess()
-        assert judge(member.status, known).level == "good"
+        assert judge(known).level == "good"
         blocked = {"ready": False, "work_blocked": True, "reason": "no lease"}
         for changes, title in [
             ({"state": "leaving", "ready": False}, "Leaving"),
@@ -81,7 +99,7 @@ def test_no_member_is_green_unless_it_is_ready():
             ({"network_degraded": True}, "Network degraded"),
             ({"certificates_rejected": "it is empty"}, "Certificates rejected"),
         ]:
-            found = judge(member.status, known._replace(own=known.own | changes))
+            found = judge(known._replace(own=known.own | changes))
             assert (found.title, found.level == "good") == (title, False)
 
     VirtualNetwork().run(main)

@@ -137,4 +137,6 @@ class Search:
         addresses = defaultdict[Reason, list[Endpoint]](list)
         for address, error in (silent | self._errors).items():
             addresses[error].append(address)
-        return {list_some(sorted(found)): error for error, found in addresses.items()}
+        # the order of the attempts is random, and would change the text
+        ordered = sorted(addresses.items(), key=lambda item: min(item[1]))
+        return {list_some(sorted(found)): error for error, found in ordered}

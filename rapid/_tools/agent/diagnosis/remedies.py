@@ -8,6 +8,11 @@ from rapid._member.runtime.report_types import Report
 from rapid._tools.agent.diagnosis.facts import has_cause, name_some
 from rapid.protocol.reasons import Cause
 
+START_TOGETHER = (
+    "Without state files, start them within join_timeout (30 s by default) of each other, because each waits"
+    " only that long."
+)
+
 _URL = r"http://\[?(?P<host>[\w.:%-]+?)\]?:\d+/"
 _WORD = r"[\w.:%/\[\]-]+"
 

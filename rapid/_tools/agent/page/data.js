@@ -11,7 +11,7 @@ let verdict = null;                             // the answer to GET /verdict; n
 let answeredAt = Date.now();                    // when that answer came
 let failure = null;                             // the error of the last request for it
 let view = { members: [], rings: [], alerts: [] };              // GET /view
-let past = { changes: [], removals: [], at: 0 };                // GET /views, and when it came
+let past = { changes: [], removals: [], outages: [], at: 0 };   // GET /views, and when it came
 let placement = { members: {}, unplaced: [], moves: [] };       // GET /placement
 let work = { work: {}, last: {} };                              // GET /work
 let found = { work: {}, last: {} };                             // GET /work?search=, and that text
@@ -22,7 +22,8 @@ async function ask(path) {
   const response = await fetch(path, { cache: "no-store", headers, signal: AbortSignal.timeout(TIMEOUT) });
   if (response.ok) return response.json();
   const { error } = await response.json().catch(() => ({}));  // a proxy answers in HTML
-  throw Object.assign(new Error(error ?? `the server answers with status ${response.status}`), { status: response.status });
+  const message = error ?? `the server answers with status ${response.status}`;
+  throw Object.assign(new Error(message), { status: response.status, isFromMember: error !== undefined });
 }
 
 // Call a function again and again, one call at a time. Return a function that ends the pause between two calls.
@@ -53,7 +54,8 @@ async function refreshView() {
   }
 }
 
-const askWork = path => ask(path).catch(error => ({ work: {}, problem: error.message }));
+const askWork = path => ask(path).catch(({ message, isFromMember }) =>
+  ({ work: {}, problem: isFromMember ? message : "the member does not answer", isFromMember }));
 const search = () => byId("filter").value.trim();
 
 // Add `last`: the latest answer of each member that is silent now
@@ -111,6 +113,7 @@ function condition(member) {
   const report = reports.get(member.node_id);
   if (member.removed) return ["failed", `removed ${member.removed}`, ""];
   const reason = verdict?.suspects[member.node_id];
+  if (reason === "waiting") return ["waiting", "restarted, waiting", ": a new process runs here, and waits for the other missing voters"];
   // from here, a member that is cut off looks like one that has lost power, and one that has moved on like a new process
   if (reason === "replaced") return ["unreachable", "restarted or moved", `: ${REASONS.replaced}`];
   if (reason === null || reason === "silent") return ["unreachable", "unreachable", ": it has failed, or is cut off from this side"];

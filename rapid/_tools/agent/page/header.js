@@ -1,9 +1,13 @@
 // The header: the member's verdict while it is current, and otherwise why the page has none.
 
 function heading() {
-  if (failure?.status === 401) return { title: token ? "Wrong token" : "Token needed", level: "warning", text: "Enter this member's RAPID_ADMIN_TOKEN." };
+  if (failure?.status === 401) {
+    const text = "Enter this member's token: its RAPID_ADMIN_TOKEN, or a line of its token file (RAPID_ADMIN_TOKEN_FILE).";
+    return { title: token ? "Wrong token" : "Token needed", level: "warning", text };
+  }
   if (failure?.status === 403) return { title: "No access", level: "bad", text: `${capital(failure.message)}.` };
-  if (isCurrent() && verdict?.level === "good") return workHeading() ?? verdict;
+  // these findings may be ten minutes old, and must not hide a present problem
+  if (isCurrent() && ["healthy", "joiner_refused", "flapping"].includes(verdict?.code)) return workHeading() ?? verdict;
   if (isCurrent()) return verdict ?? { title: "Connecting", level: "warning", text: "" };
   const cause = failure?.status ? capital(failure.message) : "The member does not answer";
   const age = verdict ? ` The page shows its state of ${clock(answeredAt / 1000)}.` : "";
@@ -37,6 +41,7 @@ function drawHeader() {
   put("version", String(view.version ?? "–"));
   put("size", String(size() || "–"));
   put("self", view.endpoint?.replace(/:0$/, "") ?? "–");  // a client has no port
+  byId("self").parentElement.hidden = view.endpoint === "0.0.0.0:0";  // nor a host, unless it was given one
   put("role", verdict?.client ? "this client" : "this member");
   put("cluster", view.cluster_id?.slice(0, 8) ?? "–");
   byId("cluster").title = view.cluster_id ?? "";
@@ -52,7 +57,7 @@ function summary() {
   const count = test => view.members.filter(test).length;
   const voters = count(member => member.votes);
   const troubles = {
-    ...Object.fromEntries(["failed", "unreachable", "reported"].map(kind => [kind, count(member => condition(member)[0] === kind)])),
+    ...Object.fromEntries(["failed", "unreachable", "reported", "waiting"].map(kind => [kind, count(member => condition(member)[0] === kind)])),
     sick: count(member => member.sick),
     "failed and removed": recentlyFailed().length,
   };

@@ -21,12 +21,21 @@ function drawHistory() {
   const news = changes.filter(change => change.t > (newest ?? Infinity) && !isRoutine(change));
   if (news.length) put("news", news.slice(-3).map(sentence).join(" "));
   if (verdict) newest = changes.at(-1)?.t ?? 0;
+  const rows = [...earlier, ...changes];
+  for (const outage of past.outages) rows.splice(placeOf(outage, rows), 0, { ...outage, event: "no majority" });
   const runs = [];  // consecutive routine views share one row
-  for (const change of [...earlier, ...changes]) {
+  for (const change of rows) {
     if (isRoutine(change) && isRoutine(runs.at(-1)?.[0] ?? {})) runs.at(-1).push(change);
     else runs.push([change]);
   }
   fill(byId("changes"), runs.slice(-ROWS).reverse().map(historyItem));
+}
+
+// Return the index of an outage's row: after its view and before the next one, whenever this process has heard of them
+function placeOf({ t, cluster_id, version }, rows) {
+  const start = rows.findIndex(row => row.view && row.cluster_id === cluster_id && row.version === version);
+  const next = rows.findIndex((row, index) => index > start && (row.t > t || (start >= 0 && row.view)));
+  return next < 0 ? rows.length : next;
 }
 
 const isRoutine = change => change.view && change.skipped === undefined && !change.parts.length;
@@ -65,6 +74,7 @@ function sentence(change) {
 function historyItem(run) {
   const change = run.at(-1), time = element("time", "", clock(change.t));
   time.dateTime = new Date(change.t * 1000).toISOString();
+  if (change.suspects) return outageItem(change, time);
   if (!change.view) {
     const [title, details] = describeEvent(change);
     return element("li", "warning", time, element("strong", "", title), details);
@@ -80,6 +90,15 @@ function historyItem(run) {
     element("span", "quiet", change.size ? ` ${plural(change.size, "member")}${skipped}` : ""), element("ul", "", ...lines), element("p", "quiet", note));
   item.dataset.version = change.version;
   return item;
+}
+
+function outageItem({ cluster_id, version, suspects, voter }, time) {
+  // only a refused connection shows that a process had ended
+  const groups = Map.groupBy(suspects, ({ reason }) => reason === "refused" ? "down" : "unreachable");
+  const lines = [...groups].map(([word, all]) => element("li", "other", element("b", "", `${word} `),
+    element("span", "", ...named(all.map(({ endpoint }) => endpoint), `${cluster_id} ${version} ${word}`))));
+  const source = element("span", "quiet", ` as seen by ${voter ?? "this member"}`);
+  return element("li", "outage", time, element("strong", "", "No majority"), source, element("ul", "", ...lines));
 }
 
 // The names of schedules and plans, each with how often it was written

@@ -20,7 +20,8 @@ function drawWork() {
     element("span", "", ...where), " ", element("span", "problem", problems.map(({ text }) => text).join(", ")), " ", element("span", "quiet", ...note)));
   const silent = Object.values(work.work).filter(blocks => blocks === null).length;
   if (silent) items.push(element("li", "quiet", `No answer from ${plural(silent, "member")}`));
-  if (work.problem) items.push(element("li", "quiet", `Unknown: ${work.problem}`));
+  // the header reports a lost connection, which matters here only if there was work
+  if (work.problem && (work.isFromMember || Object.keys(work.last).length)) items.push(element("li", "quiet", `Unknown: ${work.problem}`));
   byId("work").hidden = !items.length;
   fill(byId("blocks"), items);
 }

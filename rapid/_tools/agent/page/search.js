@@ -1,8 +1,12 @@
 // Which members a search leaves, and which of their items a tile names.
 
 const SHOWN = 8;  // items that a tile names before "and N more"
+const LOCKS_PREFIX = "rapid.locks:";  // of the singleton that grants the locks of a context
 
-const titleOf = block => isolated(block.name || block.kind);
+let itemName = "";  // the search text, once it has been the whole name of an item
+
+const titleOf = ({ name, kind }) =>
+  name.startsWith(LOCKS_PREFIX) ? `grantor of ${isolated(name.slice(LOCKS_PREFIX.length) || "locks")}` : isolated(name || kind);
 const contains = (text, part) => text.toLowerCase().includes(part.toLowerCase());
 // A status names only some items, so the members search for the others.
 const survey = () => found.text === search() ? found : work;
@@ -20,19 +24,23 @@ function containing(part) {
 // Return the tests for the members and the items that the search leaves: the strictest ones that leave a member
 function matcher(members) {
   const text = search();
+  if (text !== itemName) itemName = "";
   if (!text) return { member: () => true, item: () => false };
-  const words = member => [...rolesOf(member), condition(member)[1], aboutMember(member), ...itemsOf(member.endpoint),
-    ...blocksOf(member.endpoint).filter(isActive).map(titleOf)].map(word => word.replace(/[\u2068\u2069]/g, ""));
+  const words = member => [...rolesOf(member), condition(member)[1], member.removed ? "failed" : "", aboutMember(member),
+    ...itemsOf(member.endpoint), ...blocksOf(member.endpoint).filter(isActive).map(titleOf)].map(word => word.replace(/[\u2068\u2069]/g, ""));
   const owning = item => ({ item, member: member => itemsOf(member.endpoint).some(item) });
   const mentioning = (item, address) => ({ item, member: member => [address(member.endpoint), ...words(member)].some(item) });
-  const matchers = [
-    owning(item => item === text), owning(item => item.toLowerCase() === text.toLowerCase()),
+  const leavesSome = ({ member }) => members.some(member);
+  const exact = [owning(item => item === text), owning(item => item.toLowerCase() === text.toLowerCase())];
+  const silent = { item: () => false, member: member => isSilent(member.endpoint) };  // it may own an item of that name
+  if (exact.some(leavesSome)) itemName = text;
+  // while an item has no owner, the owners of longer names must not stand in for it
+  const matchers = itemName ? [...exact, silent] : [
     // a bare number is a port, not a part of every IP address
     mentioning(containing(text), endpoint => /^\d+$/.test(text) ? endpoint.split(":").at(-1) : endpoint),
-    { item: () => false, member: member => isSilent(member.endpoint) },  // it may own an item of that name
-    mentioning(word => contains(word, text), endpoint => endpoint),
+    silent, mentioning(word => contains(word, text), endpoint => endpoint),
   ];
-  return matchers.find(({ member }) => members.some(member)) ?? matchers[0];
+  return matchers.find(leavesSome) ?? exact[0];
 }
 
 // Say why the search may have missed an owner

@@ -3,7 +3,8 @@
 const COLOURS = 8;  // the last one stands for all values beyond the most common
 const GAP = 4;      // pixels between the squares
 const WIDEST = 30;  // characters of an address that widen a tile; longer addresses wrap
-const MARKS = { failed: "✕", unreachable: "?", reported: "!", sick: "✚", leader: "★", "this member": "●", observer: "O", subject: "S" };
+const PLACE = /(^|[^a-z])(zone|az|rack|region|dc|datacenter)$/i;  // the keys of places, whose members fail together
+const MARKS = { failed: "✕", unreachable: "?", reported: "!", waiting: "…", sick: "✚", leader: "★", "this member": "●", observer: "O", subject: "S" };
 
 const tiles = new Map();    // node id -> the element of a member
 const colours = new Map();  // key and value -> number of its colour
@@ -14,11 +15,13 @@ let arranged = "";          // identifies the groups that are shown
 function drawKeys() {
   const entries = Map.groupBy([...view.members, ...recentlyFailed()].flatMap(metadataOf), ([name]) => name);
   const names = [...entries.keys()].sort();
-  // the groups stay while members come and go; a key such as "url" has another value on each member, and groups nothing
-  key = chosenKey ?? (entries.has(key) ? key : names.find(name => {
-    const values = unique(entries.get(name).map(([, value]) => value)).length;
-    return values > 1 && values <= COLOURS && values < entries.get(name).length;
-  })) ?? "";
+  const countValues = name => unique(entries.get(name).map(([, value]) => value)).length;
+  const dividing = names.filter(name => countValues(name) > 1 && countValues(name) <= COLOURS);
+  // a key such as "url" has another value on each member, and groups nothing
+  const best = dividing.find(name => PLACE.test(name)) ?? dividing.find(name => countValues(name) < entries.get(name).length);
+  // the groups stay while members come and go, until a place is known
+  const stays = entries.has(key) && (PLACE.test(key) || !PLACE.test(best ?? ""));
+  key = chosenKey ?? (stays ? key : best) ?? "";
   fill(byId("key"), unique(["", ...names, key]).map(name => new Option(name || "nothing", name)));
   if (byId("key").value !== key) byId("key").value = key;
 }
