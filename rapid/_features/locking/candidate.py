@@ -1,7 +1,8 @@
-"""Keeps a member without a vote from becoming the grantor while a voter could be.
+"""Keeps a stopping member, or one without a vote, from becoming the grantor while a better one could be.
 
-Such a member is often a batch job that is far away or short-lived, and every lock would depend on it. It
-only withholds its offer. The election among the offers is the same in all releases, so they cannot disagree.
+The first may be killed, and the second is often a batch job that is far away or short-lived. Every lock would
+depend on it. It only withholds its offer. The election among the offers is the same in all releases, so they
+cannot disagree.
 """
 
 from math import inf
@@ -10,6 +11,7 @@ from typing import override
 from rapid._features.work.singleton import singleton
 from rapid._member.runtime.services.lease_rules import Offer
 lazy from rapid._member.runtime.services import Services
+lazy from rapid.overlay.member import Member
 lazy from rapid.views.view import View
 
 
@@ -32,8 +34,13 @@ class Candidate(singleton):
 
     def _may_stand(self, view: View) -> bool:
         me = view.member(self._services.endpoint)
-        if me is not None and me.votes:
+        own = (True, False) if me is None else _rank(me)
+        if own == (True, True):
             return True
-        # a sick voter's offer is inactive
-        others = view.offering("singleton", self._job.name).members
-        return not any(member.votes for member in others)
+        # a sick member's offer is inactive
+        offering = view.offering("singleton", self._job.name)
+        return all(_rank(member) <= own for member in view.members if member in offering)
+
+
+def _rank(member: Member) -> tuple[bool, bool]:
+    return not member.stopping, member.votes
