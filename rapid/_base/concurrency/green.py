@@ -134,17 +134,17 @@ def _wait_for_own_threads() -> None:
             originals.sleep(0.005)
 
 
-def remember_hub() -> None:
-    """Record the application's gevent hub for :func:`spawn`, creating one if the caller has none."""
+def remember_hub() -> bool:
+    """Record an application thread's gevent hub for :func:`spawn`, and return whether a hub is known."""
     global _home
     if get_ident() not in _own_threads and (_home is None or not _home.main_hub or _home.loop is None):
         _home = sys.modules["gevent"].get_hub()
+    return _home is not None and _home.loop is not None
 
 
 def spawn(function: Callable[[], object]) -> None:
     """Run a function in a new greenlet on the application's hub. Thread-safe, and never yields."""
-    remember_hub()
-    if _home is None or _home.loop is None:
+    if not remember_hub():
         raise RuntimeError("gevent's hub is unknown; monkey-patch before the first member starts")
     _home.loop.run_callback_threadsafe(sys.modules["gevent"].spawn, function)
 

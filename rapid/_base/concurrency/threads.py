@@ -54,6 +54,8 @@ def start_application_thread(function: Callable[[], object], name: str, *, inher
     """
     if not green.has_green_threads():
         return _start_standard(function, name, inherits)
+    if not green.remember_hub():  # gevent has patched a running member, as gunicorn does after post_fork
+        return start_thread(function, name)
     thread, context = _BareThread(function, name), copy_context() if inherits else Context()
     green.spawn(lambda: context.run(threading.Thread(target=thread.run, name=name, daemon=True).start))
     return thread
