@@ -11,7 +11,6 @@ _MODULES = (
     "rapid._member.runtime.member_run",
     "rapid._member.runtime.clients.run",
     "rapid._member.runtime.clients.service",
-    "rapid._member.runtime.server_stop",
     "rapid._member.process.loop_thread",
     "rapid._member.seeding.directory",
     "rapid._member.seeding.directory_proofs",

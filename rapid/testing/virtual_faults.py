@@ -279,6 +279,8 @@ class VirtualFaults(VirtualHosts):
         if (handler := process.handlers.get(SIGTERM, SIG_DFL)) == SIG_DFL:
             task = process.enter().create_task(leave_at_sigterm(process), context=Context())
         else:
+            for member in process.list_leavers() if callable(handler) else ():
+                member.step_down()
             task = self.spawn(program, program._stop(handler))
         exited: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         task.add_done_callback(self._check_task)

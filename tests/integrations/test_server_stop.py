@@ -63,6 +63,11 @@ def create_app(member, create_lifespan=use_lifespan, saved=None):
         async with request.state.locks.hold("invoice", timeout=5):
             pass
 
+    @app.get("/owner")
+    async def owner(seconds: float, cluster: CurrentCluster):
+        await asyncio.sleep(seconds)
+        return str(cluster.view.ring().owner("key").endpoint)
+
     @app.get("/view")
     async def view(cluster: CurrentCluster):
         voters = sorted(str(member.endpoint) for member in cluster.view.members if member.votes)
@@ -180,6 +185,95 @@ async def test_pools_skip_a_stopping_voter_while_a_replica_without_a_vote_can_gr
     assert all_stop or [member.endpoint for member in client.view.select()] == [other.endpoint]
     await stop
     assert [(await request).status_code for request in requests] == [200, 200]
+
+
+@pytest.mark.parametrize("stopping", [2, 3])
+@rapid.testing.virtual
+async def test_rings_skip_stopping_replicas_only_while_another_is_eligible(network, stopping):
+    servers, _ = await start(network)
+    requests = [await begin(server, "/owner", seconds=5) for server in servers[:stopping]]
+    await stop_with_streams(network, *servers[:stopping])
+    owners = {(await request).raise_for_status().json() for request in requests}
+    assert len(owners) == 1
+    assert owners <= {str(server.endpoint) for server in servers[stopping:] or servers}
+
+
+@pytest.mark.first_case
+@pytest.mark.parametrize("silent", [False, True])
+@pytest.mark.parametrize("moment", [10, 0.5, 2, 2.02, 21, 24.5])
+@pytest.mark.parametrize("count", [3, 4, 5])
+@rapid.testing.virtual
+async def test_a_crash_during_a_slow_stop_costs_only_the_crashed_replicas_state(
+    network, count, moment, silent
+):
+    owners, emptied = {}, set()
+
+    def create(member):
+        def counters(cluster):
+            async def run(shard, token):
+                owners[shard] = cluster.endpoint
+
+            async def save(shard):
+                return b"state"
+
+            async def restore(shard, state):
+                if state is None:
+                    emptied.add(shard)
+
+            return rapid.shards(cluster, 20, run, name="counts", save=save, restore=restore)
+
+        app = FastAPI(lifespan=lifespan(member, counters))
+        app.get("/wait")(partial(asyncio.sleep, 25, None))
+        return app
+
+    stopping, crashing, *staying = await network.serve(count, create)
+    await asyncio.sleep(15)
+    emptied.clear()
+    cluster_id = network.status(stopping).view.cluster_id
+    view = network.status(stopping).view
+    # a shard that is on its way to the crashing replica ends with it
+    heirs = rapid.HashRing(member for member in view.members if member.endpoint != stopping.endpoint)
+    doomed = {shard for shard in range(20) if heirs.owner(shard).endpoint == crashing.endpoint}
+    request = await begin(stopping, "/wait")
+    stop = asyncio.create_task(network.stop(stopping, grace=60))
+    await asyncio.sleep(moment)
+    await network.crash(crashing, silent=silent)
+    assert not (await stop).killed
+    await asyncio.sleep(30)
+    assert (await request).status_code == 200
+    for server in staying:
+        status = network.status(server)
+        assert (status.state.is_ready, status.view.cluster_id, status.view.size) == (
+            True,
+            cluster_id,
+            count - 2,
+        )
+    assert set(owners.values()) <= {server.endpoint for server in staying}
+    assert emptied <= doomed
+
+
+@rapid.testing.virtual
+async def test_a_stopping_replica_votes_while_that_breaks_a_tie(network):
+    (stopping, *others), _ = await start(network, 4)
+    stop = asyncio.create_task(stop_with_streams(network, stopping, grace=40))
+    await asyncio.sleep(3)
+    for crashing, votes in zip(others, [False, True, False], strict=True):
+        assert (str(stopping.endpoint) in (await read_view(others[-1]))["voters"]) is votes
+        if crashing is not others[-1]:
+            await network.crash(crashing)
+            await asyncio.sleep(10)
+    await stop
+    await asyncio.sleep(20)
+    assert (await get(others[-1], "/count/a")).status_code == 200
+
+
+@rapid.testing.virtual
+async def test_the_kill_of_a_stopping_replica_stalls_no_lock(network):
+    servers, _ = await start(network)
+    await stop_with_streams(network, *servers[:2])
+    began = network.now
+    assert (await get(servers[2], "/lock", seconds=0)).status_code == 200
+    assert network.now - began < 1
 
 
 @rapid.testing.virtual

@@ -12,6 +12,7 @@ import rapid
 from rapid._member.runtime.services import services_of
 from rapid._member.runtime.services.stop import Stop
 from rapid.integrations.fastapi import lifespan
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="SIGTERM cannot be handled")
 
@@ -28,9 +29,9 @@ async def test_the_lifespan_notes_sigterm_and_keeps_the_servers_handler():
     try:
         async with lifespan(lambda: rapid.Cluster("127.0.0.1:0"))(None) as state:
             stop = services_of(state["rapid_cluster"]).shared(Stop)
-            assert (stop.asked_at, signal.getsignal(signal.SIGTERM).__self__) == (inf, server)
+            assert (stop.asked_at, signal.getsignal(signal.SIGTERM)) == (inf, server.handle)
             signal.raise_signal(signal.SIGTERM)
-            assert stop.asked_at <= stop.clock()
+            await until(lambda: stop.asked_at <= stop.clock())
             assert server.signals == 1
         assert signal.getsignal(signal.SIGTERM) == server.handle
     finally:

@@ -27,7 +27,7 @@ from rapid._features.work.on_thread import OnThread
 from rapid._member.runtime.services import services_of
 from rapid._member.runtime.services.calls import find_caller
 from rapid._member.runtime.services.loop_watch import LoopWatch
-from rapid._member.runtime.services.stop import POLL, Stop
+from rapid._member.runtime.services.stop import POLL, Stop, handler_task
 from rapid.cluster import Cluster
 from rapid.durations import Duration, to_seconds
 from rapid.errors import (
@@ -195,8 +195,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
                 stack.callback(services.calls.serve(alarms, watch.answer))
                 self._stop_serving = services.calls.serve(f"ask:{self._name}", self._answer)
                 stack.callback(self._refuse_calls)
-            stop.finishers[self._finish_at_sigterm] = None
-            stack.callback(stop.finishers.pop, self._finish_at_sigterm)
+            stop.finishers[self._finish_while_open] = self._loop
+            stack.callback(stop.finishers.pop, self._finish_while_open)
             stack.callback((changes := self._cluster.changes()).close)
             stack.callback(self._exchange.stop)
             stack.callback(LoopWatch(services, f"messages {self._name!r}").stop)
@@ -235,9 +235,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._stop_serving()
         resolve(self._refusing, None)
 
-    def _finish_at_sigterm(self) -> Future[None]:
+    def _finish_while_open(self, work: list[Future[None]]) -> Future[None]:
         async def finish() -> None:
             await self._finish_handlers(self._budget.call_time)
+            if work:
+                await asyncio.wait(map(asyncio.wrap_future, work))
             await self._exchange.flush(EXIT_TIMEOUT)
 
         return submit(finish(), self._loop)
@@ -246,10 +248,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         """Wait for the handlers of messages, and of the calls whose callers can still get an answer."""
         self._refuse_calls()
         deadline = self._loop.time() + seconds
+        leaving = self._services.shared(Stop).leaving_handlers
         while (left := deadline - self._loop.time()) > 0:
             view = () if self._services.closed else self._cluster.view
             calls = (call for call, caller in self._calls.items() if caller.client or caller in view)
-            running = [*self._inbox.tasks, *calls]
+            running = [task for task in (*self._inbox.tasks, *calls) if task not in leaving]
             if not running:
                 return
             await asyncio.wait(running, timeout=min(left, POLL))
@@ -453,6 +456,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         assert task is not None, "each request has a task"
         assert self._handle is not None, "only a context with a handler takes calls"
         self._calls[task] = sender
+        handler_task.set(task)
         try:
             await self._is_usable.wait()
             with isolate():
@@ -486,6 +490,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     async def _run(self, function: Callable[..., object], *arguments: object) -> bool:
         """Call a function of the application, and return whether it has succeeded."""
+        handler_task.set(asyncio.current_task())
         await self._is_usable.wait()
         with isolate():
             _, error = await attempt(function, *arguments)

@@ -8,6 +8,7 @@ from rapid._features.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request,
 from rapid._features.work.on_thread import Abandoned
 from rapid._features.work.origin import Origin
 from rapid._member.process.clock import clock
+from rapid._member.runtime.services.stop import handler_task
 from rapid.errors import LeaseLost
 from rapid.views.hashing import RingKey
 lazy from rapid._features.work.reporter import Reporter
@@ -86,6 +87,7 @@ class Handlers[Key: RingKey]:
         task, handle = asyncio.current_task(), self._context.job.handle
         assert task is not None, "each request has a task"
         assert handle is not None, "only a context with a handler takes calls"
+        handler_task.set(task)
         term.tasks[task] = False
         term.calls[task], term.callers[task] = origin, sender
         try:

@@ -8,7 +8,7 @@ from typing import Any
 from rapid._features.work.calls import check_bytes
 from rapid._member.process.clock import clock
 from rapid._member.runtime.services.calls import find_caller
-from rapid._member.runtime.services.stop import POLL
+from rapid._member.runtime.services.stop import POLL, Stop
 from rapid.errors import LeaseLost
 from rapid.views.hashing import RingKey
 lazy from rapid._features.work.reporter import Reporter
@@ -68,7 +68,8 @@ class HandOff[Key: RingKey]:
         A thread gets that time even without its caller, because it would run on beside the next owner.
         """
         context, began = self._context, clock()
-        while calls := [call for call in term.calls if not term.tasks[call]]:
+        leaving = context.services.shared(Stop).leaving_handlers
+        while calls := [call for call in term.calls if not term.tasks[call] and call not in leaving]:
             end = min(deadline, term.lease_end() - context.margin)
             if hurries:
                 budget = min(max(began, context.exit_began) + context.budget.call_time, context.exit_deadline)

@@ -175,6 +175,10 @@ class Supervisor[Key: RingKey]:
         """The context's offer; None if it owns no items."""
         return self.state.offer
 
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        return self.state.loop
+
     def on_renewed(self, event: LeaseRenewed) -> None:
         """Apply a lease renewal, and schedule the start of the items that were waiting for it."""
         self.state.renew(event)
@@ -192,6 +196,15 @@ class Supervisor[Key: RingKey]:
         if not self.state.call_soon(self._begin_retiring):
             self._set_retired()
         return self._retired
+
+    def step_down(self) -> None:
+        """Give up the items that would lose state in a kill, or that can move without a cut."""
+        if self.offer is None:
+            return
+        if self._job.save is not None or self._job.steps_down:
+            self.retire()
+        elif self._job.outlasts_moves:
+            self.state.call_soon(self.state.decline, self._job.name)
 
     def cancel_work(self) -> None:
         """Cancel the running functions, including ``drain``. ``save`` continues while the lease lasts."""

@@ -20,6 +20,7 @@ class Retiring(Protocol):
 
     @property
     def exit_timeout(self) -> float: ...
+    def hand_off_at_exit(self) -> list[tuple[Future[None], float]]: ...
     def retire(self) -> Future[None]: ...
     def stop(self) -> Future[None]: ...
     @override
@@ -48,13 +49,14 @@ def unregister(member: Retiring) -> None:
 
 
 def retire_all() -> None:
-    """Retire all members of this process at the same time, and wait until they have ended or time out."""
+    """Hand off and retire all members of this process together, and wait until they end or time out."""
     if _pid != os.getpid():
         return
     sigterm.await_end()
     members = list(_members)
     _members.clear()
     try:
+        sigterm.await_hand_offs([wait for member in members for wait in member.hand_off_at_exit()])
         wait_for_all(
             [member.retire() for member in members],
             timeout=max((member.exit_timeout for member in members), default=0.0) + MARGIN,

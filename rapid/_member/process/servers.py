@@ -1,5 +1,6 @@
-"""Recognizes the web server around a member, and observes the signals that this server handles."""
+"""Finds the gunicorn worker around a member, and observes the signals that a web server handles."""
 
+import os
 import signal
 import sys
 import threading
@@ -12,26 +13,19 @@ from typing import Any
 type Observer = Callable[[signal.Signals], None]
 
 
-def is_under_asgi_server() -> bool:
-    """Return whether uvicorn handles SIGTERM, or gunicorn's own ASGI worker runs the caller."""
-    server = getattr(sys.modules.get("uvicorn.server"), "Server", ())
-    if isinstance(getattr(signal.getsignal(signal.SIGTERM), "__self__", None), server):
-        return True
-    return "gunicorn.workers.gasgi" in sys.modules and find_gunicorn_worker() is not None
-
-
 def find_gunicorn_worker() -> Any:
     """Return the gunicorn worker on the stack, or None. The application gets no other reference to it."""
     if (base := sys.modules.get("gunicorn.workers.base")) is None:
         return None
-    callers = (frame.f_locals.get("self") for frame, _ in walk_stack(None))
-    return next((caller for caller in callers if isinstance(caller, base.Worker)), None)
+    # in the hook post_fork, no method of the worker runs yet
+    found = (frame.f_locals.get(name) for frame, _ in walk_stack(None) for name in ("self", "worker"))
+    return next((one for one in found if isinstance(one, base.Worker) and one.pid == os.getpid()), None)
 
 
-def is_listening(worker: Any) -> bool:
-    """Return whether a gunicorn worker still accepts connections."""
-    sockets = (listener.sock for listener in worker.sockets)
-    return bool(worker.alive) and all(one is not None and one.fileno() >= 0 for one in sockets)
+def has_stopped_accepting(worker: Any) -> bool:
+    """Return whether a gunicorn worker is ending. Until it has booted, it may still replace its sockets."""
+    sockets = (getattr(listener, "sock", listener) for listener in worker.sockets)
+    return bool(worker.booted) and not (worker.alive and all(one and one.fileno() >= 0 for one in sockets))
 
 
 class _Observed:

@@ -12,7 +12,6 @@ lazy from rapid._member.runtime.clients.run import ClientRun
 lazy from rapid._member.runtime.feed import Changes, Feed
 lazy from rapid._member.runtime.member_run import MemberRun
 lazy from rapid._member.runtime.options import Options
-lazy from rapid._member.runtime.server_stop import ServerStop
 lazy from rapid._member.runtime.services import Services
 lazy from rapid._member.runtime.services.agreed_values import ValueWriter
 lazy from rapid._member.runtime.services.calls import Calls
@@ -38,7 +37,6 @@ class MemberServices:
         self._arguments = listen, advertise, options
         self._pid = os.getpid()
         self._run: MemberRun | ClientRun | None = None
-        self._server_stop: ServerStop | None = None
         self._shared: dict[object, Any] = {}
         self._sharing = RLock()  # a factory may need another shared object
 
@@ -142,13 +140,6 @@ class MemberServices:
 
     def before_leave(self, farewell: Callable[[], Coroutine[object, object, None]]) -> None:
         cast("MemberRun", self._started_run).farewells.add(farewell)
-
-    def follow_server(self, worker: object = None) -> None:
-        if not self.is_client and self._server_stop is None:
-            run = cast("MemberRun", self._started_run)
-            self._server_stop = ServerStop(
-                self, run, self._feed, worker, is_durable=self._arguments[2].durable
-            )
 
     def after_close(self, function: Callable[[], object]) -> None:
         self._feed.ended.add_done_callback(lambda _: function())

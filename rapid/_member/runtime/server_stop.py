@@ -1,119 +1,101 @@
-"""Hands off a member's work and vote while its web server is stopping, but still waits for requests.
+"""Prepares a member for a kill, while its program handles a SIGTERM but has not ended the member yet.
 
-A server ends the application's lifespan only after its last request, and an open stream outlasts any
-supervisor's patience. So the member does not wait for the lifespan: it gives up whatever a kill would cost
-the others. It stays in the cluster, because the last requests may still forward, call and lock through it.
-Its port is closed, so it takes the mark of a sick member, which rings and pools of every release skip.
+A web server waits for its last request, and an open stream outlasts any supervisor's patience. So the member
+gives up whatever a kill would cost the others: the work that has state, and a vote that they do not need. It
+cuts no other work, because the signal may mean "finish this job". It stays in the cluster, since the last
+requests may still forward, call and lock through it, but marks itself as stopping for rings and pools.
 """
 
-import asyncio
-from contextlib import ExitStack, closing, suppress
-from contextvars import copy_context
-from typing import Any
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import partial
 
-from rapid._base.concurrency.tasks import create_held_task
 from rapid._base.log import log
-from rapid._member.process.servers import find_gunicorn_worker, is_listening, observe_stop_signals
+from rapid._member.process.servers import has_stopped_accepting
 from rapid._member.runtime.services.stop import Stop
-from rapid._member.runtime.services.survey import LOCKS_PREFIX
-from rapid.errors import StateError
-from rapid.overlay.member import NodeId
-from rapid.protocol.lease.offers import select_offers
-from rapid.views.view import View, ViewChange, ViewGap
 lazy from rapid._member.runtime.feed import Feed
-lazy from rapid._member.runtime.member_run import MemberRun
 lazy from rapid._member.runtime.services import Services
+lazy from rapid.overlay.member import Member, NodeId
+lazy from rapid.views.view import View
 
 SERVERS_SHARE = 0.25
 """The fraction of ``stop_timeout`` for which the work stays. If all replicas stop together, the requests that
 they have just accepted still find an owner."""
-STOPPING = "its server is stopping"
 POLL = 0.5
 """Seconds between the checks of whether a gunicorn worker still listens."""
 
 
 class ServerStop:
-    """Follows the stop of a server until the member has ended.
-
-    That is the gunicorn ``worker``, if given, and otherwise the server that runs the current event loop.
-    """
+    """Steps down when asked. Only :meth:`ask` and :meth:`watch_worker` may be called on other threads."""
 
     def __init__(
-        self, services: Services, run: MemberRun, feed: Feed, worker: object, *, is_durable: bool
+        self,
+        services: Services,
+        feed: Feed,
+        announce: Callable[[], Future[View]],
+        set_vote: Callable[[bool], object] | None,
     ) -> None:
-        self._services, self._run, self._feed, self._is_durable = services, run, feed, is_durable
-        self._stop = services.shared(Stop)
-        self._loop = asyncio.get_running_loop()
-        self._context = copy_context()  # a signal may interrupt code that runs under a lease
-        self._asked = asyncio.Event()
-        self._asked_among: set[NodeId] = set()
-        self._may_withdraw, self._is_withdrawn = True, False
-        self._cleanup = ExitStack()
-        self._cleanup.enter_context(observe_stop_signals(self._ask))
-        self._cleanup.callback(create_held_task(self._step_down()).cancel)
-        if (worker := worker or find_gunicorn_worker()) is not None:
-            self._cleanup.callback(create_held_task(self._watch_port(worker)).cancel)
-        services.after_close(self._close)
+        self._services = services
+        self._feed = feed
+        self._announce = announce
+        self._set_vote = set_vote
+        self._is_asked = False
+        self._had_vote = False
+        self._requested: tuple[bool, set[NodeId]] | None = None
+        """The vote that was last requested, and the members at that time."""
 
-    def _ask(self, _: object = None) -> None:
-        self._stop.asked_at = min(self._stop.asked_at, self._stop.clock())
-        with suppress(RuntimeError):  # the event loop is closed
-            self._loop.call_soon_threadsafe(self._asked.set, context=self._context)
+    def ask(self) -> None:
+        """Begin the stop's budget, and step down unless the member ends soon. Idempotent."""
+        if not self._is_asked:
+            self._is_asked = True
+            stop = self._services.shared(Stop)
+            stop.asked_at = stop.clock()
+            self._services.call_later(SERVERS_SHARE * stop.timeout, self._step_down)
 
-    def _close(self) -> None:
-        with suppress(RuntimeError):  # likewise
-            self._loop.call_soon_threadsafe(self._cleanup.close, context=self._context)
+    def watch_worker(self, worker: object) -> None:
+        """Step down when a gunicorn worker accepts no more. After ``--max-requests``, it gets no signal."""
+        if has_stopped_accepting(worker):
+            self.ask()
+        elif not self._feed.closed:
+            self._services.call_later(POLL, partial(self.watch_worker, worker))
 
-    async def _watch_port(self, worker: Any) -> None:
-        """Begin the stop when a worker accepts no more. After ``--max-requests``, it gets no signal."""
-        while is_listening(worker):  # noqa: ASYNC110 - gunicorn has no event for it
-            await asyncio.sleep(POLL)
-        self._ask()
-
-    async def _step_down(self) -> None:
-        await self._asked.wait()
-        await asyncio.sleep(SERVERS_SHARE * self._stop.timeout)
-        if self._feed.departs:
+    def _step_down(self) -> None:
+        if self._feed.departs or self._feed.closed:
+            return
+        if self._feed.view is None:  # it is still joining
+            self._services.call_later(POLL, self._step_down)
             return
         log.info("the member hands off its work and its vote before its server has stopped")
-        for context in self._run.lease.contexts:
-            # the last requests may need a lock, also if no other member stays to grant it
-            if context.offer is not None and not context.offer.name.startswith(LOCKS_PREFIX):
-                context.retire()
-        # on a StateError, the member has failed, and has logged why
-        with suppress(StateError), closing(self._services.changes()) as changes:
-            async for change in changes:
-                if isinstance(change, ViewChange | ViewGap):
-                    self._follow(change.view)
+        for context in self._services.lease.contexts:
+            context.step_down()
+        self._services.lease.set_stopping()
+        self._announce().add_done_callback(self._on_marked)
 
-    def _follow(self, view: View) -> None:
-        """Give up the vote and the place in the rings, and try again after each join or removal.
+    def _on_marked(self, marked: Future[View]) -> None:
+        if marked.exception() is not None:
+            return  # the member is leaving
+        view = marked.result()
+        me = view.member(self._services.endpoint)
+        if me is not None and not me.stopping:
+            log.warning("rings cannot skip this stopping member", reason="its metadata are full")
+        self._had_vote = me is not None and me.votes
+        self.follow(view)
 
-        The last voter must stay, and so must the last member that can grant a lock.
-        """
-        if (members := {member.node_id for member in view.members}) != self._asked_among:
-            self._asked_among, self._may_withdraw = members, True
-            if not self._is_durable:  # the state file would keep the update for the next process
-                self._run.update(None, False, {})  # refused if the member is alone, or is leaving
-        is_needed = self._is_last_grantor(view)
-        if is_needed and self._is_withdrawn:  # all have withdrawn together, and would otherwise do so again
-            self._may_withdraw = False
-        if (withdraws := self._may_withdraw and not is_needed) != self._is_withdrawn:
-            self._is_withdrawn = withdraws
-            self._run.withdraw(STOPPING if withdraws else None)
+    def follow(self, view: View) -> None:
+        """Keep the vote only while it breaks a tie. Ask once, since the last voter is overruled."""
+        if self._had_vote and self._set_vote and (me := view.member(self._services.endpoint)) is not None:
+            request = _breaks_tie(view, me), {member.node_id for member in view.members}
+            if request != self._requested:
+                self._requested = request
+                self._set_vote(request[0])
 
-    def _is_last_grantor(self, view: View) -> bool:
-        me = self._services.endpoint
-        offers = (context.offer for context in self._run.lease.contexts if context.offer is not None)
-        names = (offer.name for offer in offers if offer.name.startswith(LOCKS_PREFIX))
-        others = [member for member in view.members if member.endpoint != me and not member.sick]
 
-        def can_another_grant(name: str) -> bool:
-            # a member without a vote activates its offer only when no voter's is active
-            return any(
-                offer.active or not member.votes
-                for member in others
-                for offer in select_offers(view.offers.get(member.endpoint, ()), "singleton", name)
-            )
+def _breaks_tie(view: View, me: Member) -> bool:
+    """Return whether this member's vote lets the staying voters survive one more crash.
 
-        return not all(map(can_another_grant, names))
+    That holds for an even number of them, which also survives this member's kill. It might not survive the
+    kill of two, so only the first stopping voter counts.
+    """
+    staying = sum(not voter.stopping for voter in view.voters)
+    first = next((voter for voter in view.voters if voter.stopping), me)
+    return me.stopping and first is me and staying > 0 and staying % 2 == 0

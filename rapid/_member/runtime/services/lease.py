@@ -155,11 +155,13 @@ def copy_context_without_work() -> Context:
     return context
 
 
+def is_inside_work(member_lease: MemberLease) -> bool:
+    """Return whether the current task does exclusive work of this member."""
+    lease = current.get()
+    return lease is not None and lease._member_lease is member_lease
+
+
 def find_lease(member_lease: MemberLease) -> Lease:
     """Return the current task's lease if the task does exclusive work of this member, else the member's."""
-    lease = current.get()
-    return (
-        lease
-        if lease is not None and lease._member_lease is member_lease
-        else Lease(lambda: member_lease.until, member_lease)
-    )
+    lease = current.get() if is_inside_work(member_lease) else None
+    return Lease(lambda: member_lease.until, member_lease) if lease is None else lease

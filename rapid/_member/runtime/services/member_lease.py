@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from math import inf
 from typing import Protocol
+lazy from asyncio import AbstractEventLoop
 
 from rapid._base.concurrency.originals import Lock
 from rapid._member.process.clock import clock
@@ -56,11 +57,18 @@ class LeasedContext(Work, Protocol):
     def offer(self) -> Offer | None:
         """The context's offer; None if the context takes no items, or needs no lease."""
 
+    @property
+    def loop(self) -> AbstractEventLoop:
+        """The event loop that runs the context."""
+
     def kept(self) -> Kept:
         """Return the items that have moved to other members, but whose work is still stopping here."""
 
     def retire(self) -> Future[None]:
         """Hand off all items, because the member leaves."""
+
+    def step_down(self) -> None:
+        """Prepare for a kill, but cut no work without state: the program handles a SIGTERM, and goes on."""
 
     def cancel_work(self) -> None:
         """Cut the hand-offs of :meth:`retire` short, because their time is up."""
@@ -243,6 +251,10 @@ class MemberLease:
     def set_sick(self, reason: str | None) -> None:
         """Set the reason why the member is sick, or None, for :meth:`with_marks` to add to the metadata."""
         self._announcer.set_sick(reason)
+
+    def set_stopping(self) -> None:
+        """Have :meth:`with_marks` mark the member as stopping."""
+        self._announcer.is_stopping = True
 
     def on_installed(self, event: Installed) -> None:
         """Record a new view, and expect each context to confirm that it has stopped the items that it loses.
