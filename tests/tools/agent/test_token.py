@@ -6,6 +6,8 @@ import os
 import random
 import string
 import textwrap
+from contextlib import closing
+from http.client import HTTPConnection
 from itertools import count
 
 import pytest
@@ -18,7 +20,7 @@ from rapid._tools.agent.agent_config import configured
 from rapid._tools.agent.service import AgentService
 from rapid.cli import main
 from rapid.integrations.admin_token import FILE_VARIABLE, VARIABLE, Tokens, choose_token
-from tests.support.waiting import until
+from tests.support.waiting import WITHIN, until
 
 from .stub import Stub, member
 from .test_admin import ask
@@ -262,3 +264,17 @@ async def test_a_token_guards_loopback_too_whatever_host_a_proxy_sends(host):
         operator = {"Host": host, "Authorization": "Bearer key"}
         assert (await asyncio.to_thread(ask, where, "/members", "GET", operator))[0] == 200
     assert answered == {"/", "/livez", "/readyz", "/metrics"}
+
+
+async def test_a_revoked_token_gets_no_further_events(file):
+    file.write_text("old")
+    stub = Stub()
+    stub.change([member(0)])
+    async with stub.serving(AdminAccess(loopback=True, token=choose_token(None))) as where:
+        with closing(HTTPConnection(where.host, where.port, timeout=WITHIN)) as connection:
+            connection.request("GET", "/events", headers={"Authorization": "Bearer old"})
+            with await asyncio.to_thread(connection.getresponse) as response:
+                assert (await asyncio.to_thread(response.readline)).startswith(b"id:")
+                file.write_text("new")
+                stub.change([member(1, metadata={"role": "unseen"})])
+                assert b"unseen" not in await asyncio.to_thread(response.read)
