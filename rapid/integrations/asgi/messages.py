@@ -15,6 +15,8 @@ type Receive = Callable[[], Awaitable[Message]]
 type Send = Callable[[Message], Awaitable[None]]
 type Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 type Headers = Iterable[tuple[bytes, bytes]]
+type Missing = dict[str, dict[str, bool]]
+"""For ``scope`` and ``state``, the names of the values that do not travel, and whether each is None."""
 
 EVENT_STREAM = b"text/event-stream"
 NOT_EXECUTED = ((b"rapid-outcome", b"not-executed"), (b"retry-after", b"1"))
@@ -25,7 +27,14 @@ STREAM = b"stream "
 """Starts a call's result, followed by the owner's address, if the response follows in the tunnel."""
 _PLAIN = ("type", "http_version", "method", "scheme", "path", "root_path", "client", "server", "subprotocols")
 _BINARY = ("raw_path", "query_string")
-_FORWARDING = {"tunnel": int, "sender": str, "shard": str, "route": str, "trace": dict}
+FORWARDED_KEYS = frozenset((*_PLAIN, *_BINARY, "headers"))
+_FORWARDING = {"tunnel": int, "sender": str, "shard": str, "route": str, "trace": dict, "missing": dict}
+_IDENTITY = ("user", "auth", "session")
+_INCOMPLETE = "rapid.incomplete"
+"""Replaces the key ``rapid`` if a state or an identity is missing, so that 0.15.0 refuses the request.
+
+That release would serve it with default values.
+"""
 
 
 def header(message: Message, name: bytes) -> bytes:
@@ -51,13 +60,15 @@ async def read_body(receive: Receive, limit: int) -> bytes | None:
     return bytes(body)
 
 
-def encode_request(scope: Scope, body: bytes, **forwarding: object) -> bytes:
+def encode_request(scope: Scope, body: bytes, **forwarding: Any) -> bytes:
     """Return the payload of a request. The owner finds ``forwarding`` in the scope, under ``rapid``."""
     head = {name: scope[name] for name in _PLAIN if name in scope}
     head |= {name: scope[name].decode("latin-1") for name in _BINARY if scope.get(name) is not None}
     if DENIAL in (scope.get("extensions") or ()):
         head["extensions"] = {DENIAL: {}}
-    return _encode({**head, "rapid": forwarding}, scope["headers"], body)
+    missing = forwarding.get("missing", {})
+    is_incomplete = "state" in missing or any(key in missing.get("scope", ()) for key in _IDENTITY)
+    return _encode({**head, _INCOMPLETE if is_incomplete else "rapid": forwarding}, scope["headers"], body)
 
 
 def decode_request(payload: bytes) -> tuple[Scope, bytes]:
@@ -68,7 +79,7 @@ def decode_request(payload: bytes) -> tuple[Scope, bytes]:
         scope |= {name: tuple(scope[name]) for name in ("client", "server") if scope.get(name)}
     except (AttributeError, TypeError, ValueError) as error:
         raise WireError("call") from error
-    forwarding = scope.get("rapid")
+    forwarding = scope.setdefault("rapid", scope.pop(_INCOMPLETE, None))
     if not (isinstance(scope.get("path"), str) and "headers" in scope and isinstance(forwarding, dict)):
         raise WireError("call")
     if any(not isinstance(forwarding[key], kind) for key, kind in _FORWARDING.items() if key in forwarding):
@@ -78,6 +89,8 @@ def decode_request(payload: bytes) -> tuple[Scope, bytes]:
     for headers in forwarding.get("trace", {}).values():
         if not (isinstance(headers, dict) and all(isinstance(text, str) for text in headers.values())):
             raise WireError("call")
+    if not all(isinstance(names, dict) for names in forwarding.get("missing", {}).values()):
+        raise WireError("call")
     return {"type": "http", **scope, "asgi": {"version": "3.0", "spec_version": "2.3"}}, body
 
 

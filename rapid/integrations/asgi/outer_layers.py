@@ -1,14 +1,9 @@
-"""Refuses middleware outside of ``ShardMiddleware`` whose results a keyed endpoint would silently miss.
-
-Only the HTTP request travels to the owner. A user, a tenant or a context variable can be any object, so the
-middleware that sets it has to run on the owner.
-"""
+"""Refuses middleware outside of ``ShardMiddleware``, whose context variables a keyed endpoint would miss."""
 
 from functools import partial
 from typing import Any
 
 from rapid.errors import StateError
-from rapid.integrations.asgi.messages import Scope
 
 HTTP_ONLY = frozenset(
     (
@@ -19,10 +14,8 @@ HTTP_ONLY = frozenset(
     )
 )
 """Starlette's own middleware that leaves nothing for an endpoint."""
-RESULTS = ("user", "auth", "session")
-"""The keys of the scope under which Starlette, Channels and Litestar store the caller's identity."""
-_SHARD_STATE = ("shard", "fencing_token")
-"""The keys of the state that an outer ``ShardMiddleware`` has set, and an inner one replaces."""
+TRACERS = ("ddtrace.", "opentelemetry.", "sentry_sdk.", "starlette.middleware.opentelemetry.")
+"""The modules of tracers. Their middleware belongs on the receiving replica, and some add it themselves."""
 
 
 def require_added_last(app: Any, kind: type) -> None:
@@ -30,30 +23,17 @@ def require_added_last(app: Any, kind: type) -> None:
     outer: list[str] = []
     for layer in getattr(app, "user_middleware", ()):  # the outermost first
         if not (isinstance(layer.cls, type) and issubclass(layer.cls, kind)):
-            if (name := _name(layer.kwargs.get("dispatch") or layer.cls)) not in HTTP_ONLY:
+            name = _name(layer.kwargs.get("dispatch") or layer.cls)
+            if name not in HTTP_ONLY and not name.startswith(TRACERS):
                 outer.append(name)
         elif outer:
             raise StateError(
-                f"keyed endpoints would not see what {', '.join(outer)} sets: call"
-                " app.add_middleware(ShardMiddleware, ...) after all other middleware, including"
-                " @app.middleware, or put it first in middleware=[...]"
+                f"keyed endpoints would not see what {', '.join(outer)} sets, because it runs outside of the"
+                f" ShardMiddleware {layer.kwargs.get('name')!r}: add it earlier, or list it later in"
+                " middleware=[...]. If a library adds it, wrap the application instead:"
+                " app = ShardMiddleware(app, ...). If it must run on the receiving replica, wrap the"
+                " application in it, and pass its results in headers"
             )
-
-
-def require_untouched(scope: Scope, state: Scope) -> None:
-    """Raise :class:`StateError` if a request carries more than the lifespan's ``state`` for its endpoint.
-
-    This finds middleware that wraps the whole application, which the start-up cannot see.
-    """
-    found = [f"scope[{key!r}]" for key in RESULTS if key in scope]
-    for key, value in scope.get("state", {}).items():
-        if key not in _SHARD_STATE and (key not in state or state[key] is not value):
-            found.append(f"request.state.{key}")
-    if found:
-        raise StateError(
-            f"middleware outside of ShardMiddleware has set {', '.join(found)}, which a keyed endpoint would"
-            " not see: move that middleware inside, or let it set a header"
-        )
 
 
 def _name(factory: Any) -> str:

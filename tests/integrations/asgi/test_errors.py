@@ -186,8 +186,11 @@ def test_a_route_is_found_below_routers_and_mounts(path, route):
     assert find_route(app.routes, {"type": "http", "method": "GET", "path": path, "headers": []}) == route
 
 
-@pytest.mark.parametrize("wrong", [{"trace": []}, {"trace": {"sentry": 1}}, {"trace": {"sentry": {"a": 1}}}])
-def test_a_malformed_trace_is_refused(wrong):
+@pytest.mark.parametrize(
+    "wrong",
+    [{"trace": []}, {"trace": {"sentry": 1}}, {"trace": {"sentry": {"a": 1}}}, {"missing": {"state": 1}}],
+)
+def test_a_malformed_trace_or_list_of_missing_values_is_refused(wrong):
     with pytest.raises(WireError):
         decode_request(encode_request({"path": "/", "headers": []}, b"", tunnel=1, **wrong))
 

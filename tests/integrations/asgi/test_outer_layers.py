@@ -12,6 +12,7 @@ from starlette.middleware.authentication import AuthenticationMiddleware
 from starlette.middleware.base import BaseHTTPMiddleware
 from starlette.middleware.cors import CORSMiddleware
 from starlette.middleware.gzip import GZipMiddleware
+from starlette.middleware.opentelemetry import OpenTelemetryMiddleware
 from starlette.testclient import TestClient
 
 import rapid
@@ -69,7 +70,7 @@ def create_app(*middleware):
 @pytest.mark.parametrize("name", LAYERS)
 def test_middleware_that_is_added_later_fails_the_start(name):
     app = create_app(Middleware(GZipMiddleware), LAYERS[name], SHARDS)
-    with pytest.raises(rapid.StateError, match=f"{name}.*after all other") as caught, TestClient(app):
+    with pytest.raises(rapid.StateError, match=f"{name}.*'web'") as caught, TestClient(app):
         pass
     assert "GZip" not in str(caught.value)
 
@@ -100,13 +101,17 @@ def test_an_endpoint_sees_earlier_middleware_and_cors_may_come_later():
     assert response.headers["Access-Control-Allow-Origin"] == "*"
 
 
-@pytest.mark.parametrize(
-    ("name", "found"), [("set_state", r"request\.state\.tenant"), ("AuthenticationMiddleware", "'user'")]
-)
-def test_a_wrapper_that_sets_a_tenant_or_a_user_fails_keyed_requests(name, found):
-    wrapper, arguments, options = LAYERS[name]
-    with TestClient(wrapper(create_app(SHARDS), *arguments, **options)) as client:
-        assert "acme" in client.get("/unkeyed").json()
-        for accept in ("*/*", "text/event-stream"):
-            with pytest.raises(rapid.StateError, match=found):
-                client.get("/keys/a", headers={"Accept": accept})
+@pytest.mark.parametrize("module", ["ddtrace.contrib.internal.asgi", "opentelemetry.instrumentation.asgi"])
+def test_the_middleware_of_a_tracer_may_come_later(module):
+    def trace(app):
+        return app
+
+    trace.__module__ = module
+    with TestClient(create_app(Middleware(trace), Middleware(OpenTelemetryMiddleware), SHARDS)) as client:
+        assert client.get("/unkeyed").status_code == 200
+
+
+def test_a_wrapper_starts_as_the_error_advises_if_a_library_adds_middleware():
+    app = ShardMiddleware(create_app(LAYERS["set_variable"]), **SHARDS.kwargs)
+    with TestClient(app) as client:
+        assert client.get("/unkeyed").json()[1] == "acme"

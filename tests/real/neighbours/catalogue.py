@@ -53,7 +53,16 @@ NEIGHBOURS = {
         "opentelemetry-distro opentelemetry-exporter-otlp-proto-grpc "
         + " ".join(
             f"opentelemetry-instrumentation-{name}"
-            for name in ("asyncio", "fastapi", "grpc", "logging", "sqlite3", "threading", "urllib")
+            for name in (
+                "asyncio",
+                "fastapi",
+                "grpc",
+                "logging",
+                "sqlite3",
+                "starlette",
+                "threading",
+                "urllib",
+            )
         ),
         "opentelemetry-instrument python",
         OPENTELEMETRY | {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://{grpc}"},

@@ -150,6 +150,13 @@ def test_a_sharded_service(name, start, collector, capsys):
         assert any(method in span for span in collector.spans), set(collector.spans)
 
 
+@pytest.mark.parametrize("framework", ["starlette", "fastapi"])
+def test_a_wrapped_service_starts_and_fails_only_where_it_reads_the_user(start, framework):
+    with cluster_of(partial(start, FRAMEWORK=framework), PROGRAMS / "wrapped.py") as (*replicas, _):
+        reach_owners(*replicas)
+        assert [get(replica, "/tenants/acme/user") for replica in replicas] == ["StateError"] * 3
+
+
 def fail_as(user, process):
     """Send a request or a WebSocket whose endpoint raises, in a trace that has the user's number."""
     port, trace = int(process.output.split()[0]), f"{user:032x}"
