@@ -5,6 +5,7 @@ from typing import Self, cast
 
 from rapid._base.concurrency.no_loop import require_no_loop
 from rapid._base.concurrency.waiting import wait_for_result
+from rapid._base.values import named_in
 from rapid.blocking.member import Cluster, unwrap
 from rapid.durations import Duration
 lazy from rapid._features.locking.claims import HeldLock
@@ -12,6 +13,7 @@ lazy from rapid._features.locking.service import Service
 lazy from rapid._features.work.job import ABANDON_AFTER
 
 
+@named_in("rapid.blocking")
 class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
     """Distributed locks: ``with blocking.locks(cluster) as locks, locks.hold("user:42") as held:``.
 

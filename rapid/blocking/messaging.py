@@ -6,6 +6,7 @@ from typing import Any, Self
 
 from rapid._base.callables import require_function
 from rapid._base.concurrency.waiting import Event
+from rapid._base.values import named_in
 from rapid.blocking.member import Cluster, unwrap
 from rapid.blocking.work import ThreadContext, on_thread
 from rapid.durations import Duration
@@ -14,6 +15,7 @@ from rapid.overlay.member import Endpoint, Member
 lazy from rapid._features.messaging import context
 
 
+@named_in("rapid.blocking")
 class messages:  # noqa: N801 - it reads like a function: with blocking.messages(...)
     """Exchange messages with other members: ``with blocking.messages(cluster, "cache", handle) as peers:``.
 

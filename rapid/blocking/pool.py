@@ -7,9 +7,11 @@ from rapid._base.callables import refuse_coroutine
 from rapid._base.concurrency.originals import monotonic
 from rapid._base.concurrency.threads import Thread, start_application_thread
 from rapid._base.concurrency.waiting import Event
+from rapid._base.values import named_in
 from rapid._member.runtime.pool import CLOSE_WAIT, BasePool
 
 
+@named_in("rapid.blocking")
 class Pool[Value](BasePool[Value]):
     """As :class:`rapid.Pool`, for ``with pool.use() as client:``. Threads may share it."""
 

@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 from typing import Self, cast, override
 
-from rapid._base.values import public_value
+from rapid._base.values import named_in, public_value
 from rapid.errors import TokenError
 from rapid.overlay.member import ClusterId
 
@@ -13,6 +13,7 @@ _LOCK_TEXT = re.compile(_TEXT.pattern + r"\.([1-9][0-9]{0,19})")
 _VERSION_BYTES = 8
 
 
+@named_in("rapid")
 @public_value
 @dataclass(frozen=True, slots=True)
 class FencingToken:
@@ -103,6 +104,7 @@ class FencingToken:
         return other._rank()
 
 
+@named_in("rapid")
 @public_value
 @dataclass(frozen=True, slots=True)
 class LockToken(FencingToken):
