@@ -1,4 +1,18 @@
-"""The calls of Windows that the standard library lacks. All raise OSError."""
+"""The calls of Windows that the standard library lacks. All raise OSError.
+
+If the lock on a member's file is free, the member has ended. That rests on Microsoft's documentation:
+
+- A lock of ``LockFileEx`` belongs to one handle, and ends at an unlock or some time after the handle is
+  closed. So no reader frees it, and a late release only delays the recovery.
+- Shared locks may overlap each other, but not another handle's exclusive lock. Readers test with a shared
+  lock, and so do not mislead each other.
+- Nobody else can read a locked byte, which may lie beyond the end of the file. The member locks one such
+  byte.
+- ``ExitProcess`` ends all threads before it closes handles, and after ``TerminateProcess`` no thread runs
+  more code. So a free lock has no running owner.
+- ``DeleteFile`` fails while a handle without ``FILE_SHARE_DELETE`` is open. The member keeps such a handle,
+  so nobody hides its file.
+"""
 
 import ctypes
 import os
