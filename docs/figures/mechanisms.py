@@ -59,7 +59,7 @@ def hand_off() -> str:
     parts += _moment(400, 250, "a view removes the member")
     parts += _bar(130, 270, 282, GREEN, "run, handle")
     parts += _bar(270, 540, 282, RED, "its lease may still be valid", dashed=True)
-    parts += _bar(400, 570, 326, GREY, "waits 1.1 leases")
+    parts += _bar(400, 570, 326, GREY, "waits for that lease")
     parts += _bar(570, 700, 326, BLUE, "restore(None)")
     parts += _bar(700, 840, 326, GREEN, "run, handle")
     parts += _bar(270, 700, 370, GREY, "wait, then go to the new owner")
@@ -125,7 +125,7 @@ def lease() -> str:
     parts += _bar(520, 840, 62, BLUE, "grant leases on v + 1")
     parts += _bar(130, 390, 106, GREEN, "works while it has a lease")
     parts += _bar(390, 840, 106, GREY, "has cancelled its work")
-    parts += _bar(520, 740, 150, GREY, "waits T (1 + d)")
+    parts += _bar(520, 740, 150, GREY, "waits T (1 + d) at most")
     parts += _bar(740, 840, 150, GREEN, "works")
     for row, label in enumerate(("lasts T (1 - d)", "renewed after T / 4", "the last renewal")):
         parts += _bar(130 + 50 * row, 310 + 50 * row, 206 + 36 * row, YELLOW, label)

@@ -60,6 +60,7 @@ BY_TYPE: dict[object, Form] = {
     bool | None: Form("bool", is_optional=True),
     int: Form("uint32|uint64|fixed64"),
     float: Form("double", read=values.read_duration),
+    float | None: Form("double", read=values.read_duration, is_optional=True),
     NodeId: _identifier(NodeId),
     NodeId | None: _identifier_or_none(NodeId),
     ClusterId: _identifier(ClusterId),

@@ -22,6 +22,7 @@ CHECKS = {
     "crossed": _worlds("crossed", 100, 2, "--replay 10"),
     "locks": _worlds("locks", 100, 2),
     "leases": _worlds("leases", 150, 1),
+    "failovers": _worlds("failovers", 150, 1),
     "spikes": _worlds("spikes", 60, 2),
     "hundreds": _worlds("large", 60, 3),
     "containers": _worlds("containers", 100, 2, "--platform api"),

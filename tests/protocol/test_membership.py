@@ -357,7 +357,7 @@ def test_a_query_for_the_next_version_is_answered_once_that_is_installed() -> No
     assert not insider.sent(LeaseGrant)
     insider.node._context.now = 9.0  # a leap past its timers would count as a suspension
     decide(insider, Cut.of(), 9.0)
-    grant = LeaseGrant(at(0), HERE, 8, 5, granted=True, sender_has_released=True, former=0.0)
+    grant = LeaseGrant(at(0), HERE, 8, 5, granted=True, sender_has_released=True, former=0.0, recalled=0.0)
     assert insider.sent(LeaseGrant) == [(at(1), grant)]
 
 

@@ -10,7 +10,7 @@ of four rules:
    therefore expires at most one lease duration after the decision, however late its messages arrive.
 3. ``rapid/_features/work/``: ``supervisor.py`` and ``guard.py`` stop the old owner's work before that expiry.
 4. ``ownership.py``: a new owner waits for that duration and any announced hand-off time, unless it knows that
-   the old owner has stopped.
+   the old owner has stopped, or that its lease has expired sooner (``recall.py``).
 
 ``renewal.py`` says whom a member asks, which affects only whether it keeps its lease.
 Members never compare their clocks. They assume only a bound on the clocks' rates (``drift.py``).

@@ -111,6 +111,7 @@ class Leasing:
     def receive(self, message: LeaseMessage, now: float, token: Hashable | None = None) -> None:
         """Handle a lease message about the current version."""
         context, view = self._context, self._epoch.configuration
+        context.lease.recall.hear(message.sender, now)
         match message:
             case LeaseRequest() | LeaseQuery() if not context.lease.accepts(message.duration):
                 context.outbox.reject("lease_of_other_duration", message.sender)
@@ -191,10 +192,9 @@ class Leasing:
 
     def _grant(self, number: int, *, granted: bool, now: float, request: int = 0) -> LeaseGrant:
         own, view = self._context.lease, self._epoch.configuration
-        former = max(0.0, own.former_until - now)
-        return LeaseGrant(
-            self._context.me, view.cluster_id, view.version, number, granted, own.released, former, request
-        )
+        former, recalled = max(0.0, own.former_until - now), max(0.0, own.recalled_until - now)
+        about = self._context.me, view.cluster_id, view.version
+        return LeaseGrant(*about, number, granted, own.released, former, request, recalled)
 
     def _send_all(self, messages: Sequence[tuple[Endpoint, LeaseMessage]], now: float) -> None:
         for endpoint, message in messages:

@@ -5,6 +5,7 @@ rule.
 import asyncio
 import itertools
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -457,6 +458,10 @@ def take_the_relay_for_the_addressee(real):
     )
 
 
+def change_renewals(change):
+    return lambda real: lambda self, event: real(self, change(event))
+
+
 async def nothing(*_):
     pass
 
@@ -468,6 +473,10 @@ RULES = {
         plant(Grantor, "__init__", then(lambda self, _: self._table.open()))),
     "outwait": (a_removed_holder_still_has_its_lease, 30, TWO,
         plant(Views, "outwait_removed", lambda _: nothing)),
+    "outwait-unsettled": (a_removed_holder_still_has_its_lease, 30, TWO,
+        plant(Views, "on_renewed", change_renewals(lambda event: replace(event, settled=True)))),
+    "outwait-version": (a_removed_holder_still_has_its_lease, 30, TWO,
+        plant(Views, "on_renewed", change_renewals(lambda event: replace(event, version=event.version + 1)))),
     "outwait-earlier": (a_holder_is_removed_before_the_next_grantor_begins, 30, TWO,
         plant(Grantor, "_forget", forget_only_peers)),
     "session": (a_grant_of_the_former_grantor_arrives_late, 2, TWO,

@@ -185,6 +185,19 @@ def test_a_version_is_settled_when_the_leases_of_former_members_have_ended() -> 
     assert kept.keeper.wake(ends + 1.0) == [], "once"
 
 
+@pytest.mark.parametrize(
+    ("last", "ends"), [(0.0, 0.5), (0.7, 0.7), (9.0, at_least_there(1.0)), (None, at_least_there(1.0))]
+)
+def test_the_latest_recall_shortens_that_wait_if_all_members_report_one(last, ends) -> None:
+    kept = Kept(3)
+    kept.keeper.request(kept.one, 1, 0.0)
+    for member, recalled in zip(kept.view.voters, (0.2, 0.5, last), strict=True):
+        kept.keeper.on_granted(LeaseGrant(member, CLUSTER, 7, 101, True, True, 1.0, 0, recalled), 0.0)
+    kept.keeper.wake(ends - 0.01)
+    assert (kept.keeper.settled, kept.keeper.due) == (False, ends)
+    assert leases(kept.keeper.wake(ends))[kept.one].version_is_settled
+
+
 def test_an_answer_to_the_keeper_may_contain_a_request() -> None:
     kept = Kept(5)
     kept.settled()

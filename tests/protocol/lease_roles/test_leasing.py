@@ -170,13 +170,14 @@ def test_a_version_is_not_settled_while_a_member_that_failed_may_have_a_lease() 
     net.run(1.0)
     gone = nodes.pop()
     net.crash(gone)
+    asked = leases(net, gone)[-1].until - T * (1 - DRIFT)
     assert net.until(lambda: all(view(node).size == 4 for node in nodes))
-    installed, version = net.now, view(nodes[0]).version
+    version = view(nodes[0]).version
     release(net, *nodes)
     assert net.until(
         lambda: any(lease.settled and lease.version == version for lease in leases(net, nodes[0]))
     )
-    assert installed + T < net.now < installed + T * (1 + 3 * DRIFT) + 0.1
+    assert asked + T * (1 + DRIFT) <= net.now < asked + T * (1 + DRIFT) + 0.1
 
 
 def test_a_version_is_settled_at_once_after_a_departure() -> None:

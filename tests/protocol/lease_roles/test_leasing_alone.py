@@ -93,8 +93,8 @@ def test_a_grant_says_how_long_former_members_may_work_and_carries_a_request_tha
     holder = Holder()
     number = holder.request()
     former = at_least(LAN.lease) - 0.01
-    assert holder.grant(0.01) == LeaseGrant(holder.me, HERE, 7, 5, True, False, former)
-    assert holder.grant(9.0) == LeaseGrant(holder.me, HERE, 7, 5, True, False, 0.0, number + 1)
+    assert holder.grant(0.01) == LeaseGrant(holder.me, HERE, 7, 5, True, False, former, 0, former)
+    assert holder.grant(9.0) == LeaseGrant(holder.me, HERE, 7, 5, True, False, 0.0, number + 1, 0.0)
 
 
 def test_a_member_that_has_voted_grants_nothing() -> None:
@@ -111,7 +111,9 @@ def test_a_keeper_that_waits_is_told_of_the_release_once_and_that_is_no_grant() 
     holder.context.lease.release(HERE, 7)
     holder.leasing.on_released(9.0)
     holder.leasing.on_released(9.0)
-    told = LeaseGrant(holder.me, HERE, 7, 5, granted=False, sender_has_released=True, former=0.0)
+    told = LeaseGrant(
+        holder.me, HERE, 7, 5, granted=False, sender_has_released=True, former=0.0, recalled=0.0
+    )
     assert holder.context.outbox.drain() == [Send(holder.keeper, told)]
 
 

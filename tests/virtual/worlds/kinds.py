@@ -67,6 +67,18 @@ def leases(seed, options):
     return Result({"no healthy owner is interrupted": str(owners)} if owners else {})
 
 
+def failovers(seed, options):
+    """an owner is removed long before its lease ends, and those that have served it leave or fail"""
+    from rapid.simulation.errors import InvariantViolation
+    from tests.protocol.lease.failovers import Failover
+
+    try:
+        (failover := Failover(seed)).run()
+    except InvariantViolation as violation:
+        return Result({"invariants": str(violation)})
+    return Result({}, failover.world.trace.hash)
+
+
 def spikes(seed, options):
     """a spike of load or delay in a cluster with leases, on two shared cores"""
     from tests.protocol.lease.spikes import run_world
@@ -153,6 +165,7 @@ KINDS = {
         crossed,
         locks,
         leases,
+        failovers,
         spikes,
         large,
         starts,
