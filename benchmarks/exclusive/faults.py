@@ -172,7 +172,7 @@ def main() -> int:
     parser.add_argument("--members", type=int, default=5)
     parser.add_argument("--settle", type=duration, default=3.0, metavar="SECONDS", help="after each fault")
     parser.add_argument("--window", type=duration, default=5.0, metavar="SECONDS", help="to count packets")
-    parser.add_argument("--stop", type=duration, default=10.0, metavar="SECONDS")
+    parser.add_argument("--stop", type=duration, default=15.0, metavar="SECONDS", help="outlasts a session")
     parser.add_argument("--cut", type=duration, default=30.0, metavar="SECONDS")
     parser.add_argument("--runs", type=int, default=1)
     options = parser.parse_args()

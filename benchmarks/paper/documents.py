@@ -18,6 +18,9 @@ from rapid._tools.bench.tables import format_markdown
 MARKED = re.compile(r"(?ms)^<!-- figures: (?P<name>\S+) -->\n(?P<content>.*?)^<!-- end -->$")
 """A table of a page that ``--write-docs`` replaces."""
 
+_IN_README = ("headline", "failover")
+"""The tables without a caption. They repeat figures of tables that have one."""
+
 _INTRODUCTION = """\
 # The paper's figures and ours
 
@@ -99,7 +102,7 @@ def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
     if not results.of("plain").entries:  # the headline would lose most of its rows
         tables.pop("headline", None)
     contents = {
-        name: table.format() if name == "headline" else f"{table.format()}\n\n{table.caption()}"
+        name: table.format() if name in _IN_README else f"{table.format()}\n\n{table.caption()}"
         for name, table in tables.items()
     }
     kept: list[str] = []

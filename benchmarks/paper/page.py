@@ -271,6 +271,29 @@ def exclusive(results: Results) -> Table:
     return table
 
 
+def failover(results: Results) -> Table:
+    """Return the README's second table, which repeats some medians of :func:`exclusive`."""
+    kinds = {"kill": "a kill", "stop": "a freeze", "cut": "a cut link"}
+    table = Table("Failover", ["seconds without an owner after", *kinds.values()], has_ranges=False)
+    for system, name in (("exclusive", "Rapid's singleton"), ("election", NAMES["election"])):
+        runs = results.where(experiment="exclusive", system=system)
+        cells = (runs.where(variant=fault).figure("nobody_seconds") for fault in kinds)
+        table.rows.append([name, *cells])
+    return table
+
+
+def waits(results: Results) -> Table:
+    """Return the simulated seconds from each event to the next view, and until all shards run."""
+    runs = results.where(experiment="waits")
+    columns = [(size, what) for size in sorted(runs.distinct("nodes")) for what in ("view", "shards")]
+    header = ["event", *(f"{what}, {size} members" for size, what in columns)]
+    table = Table("A host for each member", header, method="Simulated.")
+    for event, alike in split(runs, "{variant}").items():
+        cells = (alike.where(nodes=size).figure(f"{what}_seconds") for size, what in columns)
+        table.rows.append([event, *cells])
+    return table
+
+
 def busy(results: Results) -> Table:
     """Return the removals and interruptions under each load."""
     rows = {}
@@ -381,6 +404,8 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "noise": noise,
     "life": life,
     "exclusive": exclusive,
+    "failover": failover,
+    "waits": waits,
     "busy": busy,
     "throughput": throughput,
     "calls": calls,

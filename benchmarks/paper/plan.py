@@ -373,7 +373,16 @@ def _exclusive(setup: Setup, number: int) -> Batches:
     systems = ["exclusive", "plain", *(["election"] if "zookeeper" in setup.peers else [])]
     options = "--members=3 --settle=0.3 --window=0.3 --stop=1 --cut=1" if setup.scale.is_small else ""
     options += f" --systems={','.join(systems)}"
-    yield [_application(setup, "exclusive", number, "benchmarks.exclusive.faults", options, 80)], 1
+    yield [_application(setup, "exclusive", number, "benchmarks.exclusive.faults", options, 85)], 1
+
+
+def _waits(setup: Setup, number: int) -> Batches:
+    cases = {3: (1, 2)} if setup.scale.is_small else {5: (9, 20), 50: (5, 200)}
+    steps = [
+        Step(f"waits-{members}", _python("benchmarks.waits", f"--{members=} --{seeds=}"), seconds)
+        for members, (seeds, seconds) in cases.items()
+    ]
+    yield steps, setup.jobs
 
 
 def _simulated(setup: Setup, number: int) -> Batches:
@@ -460,6 +469,7 @@ PARTS = {
     "discovery": Part("the paper's service discovery with nginx", _discovery),
     "datastore": Part("the paper's transaction platform; needs root", _datastore),
     "exclusive": Part("exclusive work under faults; needs root", _exclusive),
+    "waits": Part("the waits of a service with a host for each member, simulated", _waits, False, True),
     "details": Part("large cuts, and the memory of many locks", _details, repeats=False),
     "simulated": Part("the paper's experiments at its sizes, simulated", _simulated, False, True),
     "studies": Part("conflicting proposals, the spectrum and costs, simulated", _studies, False, True),

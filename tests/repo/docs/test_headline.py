@@ -52,6 +52,18 @@ def test_the_headline_figures_are_those_of_the_performance_page():
     assert not RANGE.search(readme)
 
 
+def test_the_failover_times_are_those_of_the_performance_page():
+    def read_rows(path, name):
+        text = RANGE.sub("", (ROOT / path).read_text(encoding="utf-8"))
+        [table] = [match["content"] for match in MARKED.finditer(text) if match["name"] == name]
+        _, *rows = (line.split("|")[1:-1] for line in table.splitlines() if line.startswith("| "))
+        return {system: [cell.split(", ")[0].strip() for cell in cells[-3:]] for system, *cells in rows}
+
+    readme, page = read_rows("README.md", "failover"), read_rows("docs/internals/performance.md", "exclusive")
+    assert len(readme) == 2
+    assert readme == {system: page[system.replace("Rapid's ", "")] for system in readme}
+
+
 @pytest.mark.parametrize(
     ("ours", "theirs", "expected"),
     [("1.8", "14", True), ("1.7", "14", False), ("14", "1.8", False), ("0.9", "14", False)],

@@ -269,6 +269,19 @@ class TestPages:
         rewrite_pages(Results.read(tmp_path), [page])
         assert page.read_text() == text
 
+    def test_the_failover_of_the_readme_needs_only_its_own_part(self, tmp_path, monkeypatch):
+        (tmp_path / "exclusive").mkdir()
+        monkeypatch.setenv(output.DB, str(tmp_path / "exclusive" / RESULTS))
+        output.record(
+            Result("exclusive", system, 5, {"nobody_seconds": least + more + run, "two_seconds": 0}, fault)
+            for system, least in (("exclusive", 0), ("plain", 50), ("election", 10))
+            for more, fault in enumerate(("restart", "kill", "stop", "cut"))
+            for run in range(3)
+        )
+        (page := tmp_path / "page.md").write_text("<!-- figures: failover -->\nold\n<!-- end -->")
+        assert rewrite_pages(Results.read(tmp_path), [page]) == []
+        assert "singleton | 2 | 3 | 4 |\n| kazoo's Election | 12 | 13 | 14 |\n\n<!-- end" in page.read_text()
+
     def test_each_marker_in_the_docs_has_a_table_of_its_own(self):
         names = [match["name"] for page in command.PAGES for match in MARKED.finditer(page.read_text())]
         assert len(names) == len(set(names) & {*TABLES})
