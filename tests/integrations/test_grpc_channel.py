@@ -169,6 +169,16 @@ async def test_a_sick_member_gets_no_turns_and_no_keys() -> None:
             channel.pick()
 
 
+async def test_a_member_is_not_hashed_as_a_key() -> None:
+    async with services(1) as (caller, [server]), FollowingChannel(caller, "grpc") as channel:
+        member = server.cluster.me
+        for select in channel.keyed, channel.owner:
+            for name in member, member.endpoint, member.node_id:
+                with pytest.raises(TypeError, match=type(name).__name__):
+                    select(name)
+        assert await stub(channel.keyed(tuple(member.endpoint)))("hello") == server.address
+
+
 async def test_every_kind_of_call() -> None:
     async def requests() -> AsyncIterator[str]:
         yield "a"
