@@ -258,5 +258,6 @@ def test_a_failure_shows_each_change_of_metadata_once_and_the_kill_of_a_hung_dra
     assert [line for line in lines if "metadata" in line or "kill" in line] == [
         "m3   metadata changed set={'role': 'worker', 'zone': 'a'}",
         "m3   metadata changed set={'zone': 'b'} removed=role",
+        "m3   metadata changed set={'rapid.stopping': ''}",
         "test WARNING: kill m3, which has not ended in 30 s",
     ]
