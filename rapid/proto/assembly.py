@@ -31,8 +31,16 @@ from rapid.proto.values import (
     read_identifier,
     read_version,
 )
-from rapid.protocol.catch_up import CUTS_LIMIT
-from rapid.protocol.messages import Cuts, Decided, GossipBatch, Header, Message, NewClusterForced, Snapshot
+from rapid.protocol.messages import (
+    CUTS_LIMIT,
+    Cuts,
+    Decided,
+    GossipBatch,
+    Header,
+    Message,
+    NewClusterForced,
+    Snapshot,
+)
 
 type Steps = Iterator[list[Message]]
 

@@ -16,8 +16,7 @@ from rapid.overlay.member import ClusterId, Endpoint, Identifier, Member, NodeId
 from rapid.proto import rapid_pb2 as pb
 from rapid.proto import values
 from rapid.proto.values import bounded, read_identifier
-from rapid.protocol.catch_up import CUTS_LIMIT
-from rapid.protocol.messages import JOINERS_LIMIT, EmbargoNotice, JoinCause, JoinStatus
+from rapid.protocol.messages import CUTS_LIMIT, JOINERS_LIMIT, EmbargoNotice, JoinCause, JoinStatus
 
 
 class Form(NamedTuple):

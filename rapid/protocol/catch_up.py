@@ -11,7 +11,7 @@ from rapid.overlay.member import ClusterId, Endpoint, NodeId
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.history import History
-from rapid.protocol.messages import ConfigurationRequest, Cuts, Decided, GossipBatch, Snapshot
+from rapid.protocol.messages import CUTS_LIMIT, ConfigurationRequest, Cuts, Decided, GossipBatch, Snapshot
 
 FUTURE_LIMIT = 256
 """The maximum number of stored gossip batches for later epochs. The latest epoch's are dropped first."""
@@ -21,7 +21,6 @@ STRANGERS = 64
 """The maximum number of peers outside the view to ask, and to answer, within ``probe_retry``."""
 REQUESTS = 256
 """The maximum number of peers from which an answer is expected."""
-CUTS_LIMIT = 1024
 CUTS_ROOM = 32 * 1024 * 1024
 """The maximum size of the cuts in one answer, in bytes. The peer requests the rest separately."""
 

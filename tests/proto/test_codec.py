@@ -27,9 +27,9 @@ from rapid.proto.values import (
     VERSION_LIMIT,
     VOTERS_LIMIT,
 )
-from rapid.protocol.catch_up import CUTS_LIMIT
 from rapid.protocol.lineage import PREDECESSORS_LIMIT
 from rapid.protocol.messages import (
+    CUTS_LIMIT,
     Cuts,
     GossipBatch,
     JoinerUnreachable,
