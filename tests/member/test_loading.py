@@ -1,9 +1,15 @@
 """Modules are loaded only by members that use them, since each costs time and memory."""
 
+import asyncio
+import sys
+from contextlib import AsyncExitStack
+from subprocess import PIPE
+
 import pytest
 
+from rapid import Cluster, Settings
 from tests.support.markers import SLOW
-from tests.support.processes import run_python
+from tests.support.processes import run_python, started_on_loop
 
 NAMES = "import rapid"
 STARTED = """
@@ -110,3 +116,57 @@ def test_an_agent_loads_the_admin_endpoint_only_on_request() -> None:
 )
 def test_a_module_that_is_used_is_loaded(use: str, module: str) -> None:
     assert loaded(f"import rapid; {use}", (module,)) == [module]
+
+
+REPLICA = """
+import asyncio, sys
+before = set(sys.modules)
+import rapid
+
+async def main(seed, client):
+    made = rapid.Cluster("127.0.0.1:0", seeds=[seed], client=client, settings=rapid.Settings.local())
+    async with made as cluster:
+        started = set(sys.modules)
+        print(*started - before, flush=True)
+        async for view in cluster.views():
+            if seed not in map(str, view.endpoints):
+                break
+    print(*set(sys.modules) - started)
+
+asyncio.run(main(sys.argv[1], sys.argv[2] == "True"))
+"""
+NOT_GIVEN = (
+    *("rapid._features", "rapid.blocking", "rapid.integrations", "rapid.discovery", "rapid._member.ticks"),
+    *("rapid._member.seeding.witness", "rapid.protocol.clearance.witness", "rapid._member.seeding.directory"),
+    *("rapid._member.runtime.pool", "rapid._member.runtime.state_file", "cryptography.x509", "structlog"),
+)
+OF_A_NODE = (
+    *("rapid.protocol.node", "rapid.protocol.context", "rapid.protocol.epoch", "rapid.protocol.join"),
+    *("rapid.detection.cut_detector", "rapid._member.runtime.driver", "rapid._member.runtime.watchdog"),
+)
+
+
+@pytest.mark.parametrize(
+    ("client", "most", "needless"),
+    [(False, 290, NOT_GIVEN), (True, 170, NOT_GIVEN + OF_A_NODE)],
+    ids=["member", "client"],
+)
+async def test_a_process_loads_what_it_runs_and_all_of_that_before_a_failure(
+    client, most, needless, monkeypatch
+):
+    """Each of our modules adds about half a millisecond to a restart, so raise a bound only on purpose."""
+    monkeypatch.setenv("RAPID_SECRET", "9f3c71e08ab4d25c6e1f70b39a48cd52e7061bf9843a5dc2079e6b1f48d3a5c0")
+    async with AsyncExitStack() as stack:
+        seed = await stack.enter_async_context(Cluster("127.0.0.1:0", settings=Settings.local()))
+        for _ in range(2):
+            other = Cluster("127.0.0.1:0", seeds=[seed.endpoint], settings=Settings.local())
+            await stack.enter_async_context(other)
+        command = sys.executable, "-c", REPLICA, str(seed.endpoint), str(client)
+        async with started_on_loop(*command, stdout=PIPE) as replica, asyncio.timeout(50):
+            at_start = set((await replica.stdout.readline()).decode().split())
+            await seed.close()
+            later, _ = await replica.communicate()
+    assert replica.returncode == 0
+    assert not at_start.intersection(needless)
+    assert most // 2 < sum(name.partition(".")[0] == "rapid" for name in at_start) <= most
+    assert later.split() == []
