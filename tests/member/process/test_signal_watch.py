@@ -1,5 +1,7 @@
 """A member hears a SIGTERM that its program handles, and changes nothing about that handler."""
 
+import signal
+
 import pytest
 
 from tests.support.processes import run_python
@@ -94,6 +96,16 @@ print(read_while_signalled(near, far, lambda: (saved.wait(), far.send(b"x"))))
 stack.close()
 """
     assert run(program) == ["saved", "1"]
+
+
+@pytest.mark.slow
+def test_without_a_handler_the_hand_off_interrupts_no_system_call():
+    program = """
+join()
+print(read_while_signalled(*socket.socketpair(), lambda: None), flush=True)
+"""
+    done = run_python("-c", PRELUDE + program, timeout=60, check=False)
+    assert (done.returncode, done.stdout.split()) == (-signal.SIGTERM, ["saved"])
 
 
 @pytest.mark.slow
