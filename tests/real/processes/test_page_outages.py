@@ -194,9 +194,11 @@ async def test_a_late_history_has_each_event_once_and_at_its_own_time():
         await waiting.until(lambda: not first.status.is_ready)
         created = time.time()
         page = await stack.enter_async_context(opened(await serve(stack, first)))
-        await expect(page.locator("#changes > li > strong")).to_have_text(["Quorum lost", re.compile("View")])
+        await expect_outage(page, "down", [second.endpoint])
+        events = page.locator("#changes > li:not(.outage)")
+        await expect(events.locator("strong")).to_have_text(["Quorum lost", re.compile("View")])
         await contains(page, "#changes", f"failed {third.endpoint}")
-        times = await page.locator("#changes time").evaluate_all("all => all.map(time => time.dateTime)")
+        times = await events.locator("time").evaluate_all("all => all.map(time => time.dateTime)")
         lost, removed = (datetime.fromisoformat(text).timestamp() for text in times)
         assert removed + 0.5 < lost < created
 
