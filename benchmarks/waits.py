@@ -73,7 +73,7 @@ class Service:
         del self._shards[keeper]
         return keeper
 
-    async def measure(self, event: Awaitable[None]) -> dict[str, float]:
+    async def measure(self, event: Awaitable[object]) -> dict[str, float]:
         """Return the seconds until the members' views are complete, and until all shards run too."""
         began, seconds, task = self._network.now, {}, asyncio.ensure_future(event)
         for name, is_done in (("view_seconds", self._agrees), ("shards_seconds", self._works)):
@@ -93,7 +93,7 @@ async def _live(size: int, voters: int, network: VirtualNetwork) -> dict[str, di
     """Take one member after the other out of a service, and replace it. Return the waits of each event."""
     network.link(latency=ROUND_TRIP / 2)
     service, power_off = Service(network, size, voters), partial(network.crash, silent=True)
-    events: dict[str, Callable[[], Awaitable[None]]] = {
+    events: dict[str, Callable[[], Awaitable[object]]] = {
         "a member leaves": lambda: service.take_owner().leave(),
         "a process is killed": lambda: network.crash(service.take_owner()),
         "a host loses power": lambda: power_off(service.take_owner()),
