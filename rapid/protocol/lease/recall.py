@@ -41,14 +41,14 @@ class Recall:
             self.latest, self._heard_at, self._ended_at = now, {}, {}
             return
         # a seat may be a keeper, and is not asked what it recalls
-        gone = [one.endpoint for one in (*cut.removed, *last.seats)]
+        gone = [one.endpoint for one in cut.removed] + [seat.endpoint for seat in last.seats]
         heard = [self._heard_at.pop(one, -inf) for one in gone]
         self.latest = max(self.latest, *heard, self._count_lost_votes(last, cut, now))
 
     def _count_lost_votes(self, last: Configuration, cut: Cut, now: float) -> float:
         """Return the end of the newest version whose former voters may have granted a lease by themselves."""
         self._ended_at[self._lost_votes + classic_quorum(last.voter_count) - len(last.seats)] = now
-        resigned = [member for member in cut.updated if not member.votes]
-        self._lost_votes += last.count_voters(one.endpoint for one in (*cut.removed, *resigned))
+        resigned = [member.endpoint for member in cut.updated if not member.votes]
+        self._lost_votes += last.count_voters([one.endpoint for one in cut.removed] + resigned)
         reached = [count for count in self._ended_at if count <= self._lost_votes]
         return max(map(self._ended_at.pop, reached), default=-inf)
