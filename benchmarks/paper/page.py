@@ -286,7 +286,7 @@ def waits(results: Results) -> Table:
     """Return the simulated seconds from each event to the next view, and until all shards run."""
     runs = results.where(experiment="waits")
     columns = [(size, what) for size in sorted(runs.distinct("nodes")) for what in ("view", "shards")]
-    header = ["event", *(f"{what}, {size} members" for size, what in columns)]
+    header = ["event", *(f"{what} among {size}" for size, what in columns)]
     table = Table("A host for each member", header, method="Simulated.")
     for event, alike in split(runs, "{variant}").items():
         cells = (alike.where(nodes=size).figure(f"{what}_seconds") for size, what in columns)
