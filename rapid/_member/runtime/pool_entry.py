@@ -105,7 +105,7 @@ class Use[Value]:
                 self._loop.call_soon_threadsafe(self._cancel)
 
     def _cancel(self) -> None:
-        task = self._task and self._task()
+        task = None if self._task is None else self._task()
         if task is None or task.done():
             return
         coroutines = chain([self._caller and self._caller()], follow_awaits(task.get_coro()))
