@@ -22,6 +22,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from rapid._member.transport.tls.derivation import create_key_usage
 from rapid.errors import RapidError
 
 CA_DAYS = 3650
@@ -89,7 +90,7 @@ class CertificateAuthority:
         certificate = (
             _begin_certificate(name, name, key, key, now, CA_DAYS)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(_create_key_usage(signs=True), critical=True)
+            .add_extension(create_key_usage(signs=True, revokes=True), critical=True)
             .sign(key, hashes.SHA256())
         )
         _write_pair(directory, CA, certificate, key)
@@ -109,7 +110,7 @@ class CertificateAuthority:
         certificate = (
             _begin_certificate(name, self._certificate.subject, key, self._key, now, days)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_create_key_usage(signs=False), critical=True)
+            .add_extension(create_key_usage(signs=False), critical=True)
             .add_extension(
                 x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]),
                 critical=False,
@@ -156,21 +157,6 @@ def _begin_certificate(
         .add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False
         )
-    )
-
-
-def _create_key_usage(*, signs: bool) -> x509.KeyUsage:
-    """Return the key usage of an authority, which ``signs`` certificates, or else that of a member."""
-    return x509.KeyUsage(
-        digital_signature=not signs,
-        content_commitment=False,
-        key_encipherment=False,
-        data_encipherment=False,
-        key_agreement=False,
-        key_cert_sign=signs,
-        crl_sign=signs,
-        encipher_only=False,
-        decipher_only=False,
     )
 
 

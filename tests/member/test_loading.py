@@ -138,7 +138,7 @@ asyncio.run(main(sys.argv[1], sys.argv[2] == "True"))
 NOT_GIVEN = (
     *("rapid._features", "rapid.blocking", "rapid.integrations", "rapid.discovery", "rapid._member.ticks"),
     *("rapid._member.seeding.witness", "rapid.protocol.clearance.witness", "rapid._member.seeding.directory"),
-    *("rapid._member.runtime.pool", "rapid._member.runtime.state_file", "cryptography.x509", "structlog"),
+    *("rapid._member.runtime.pool", "rapid._member.runtime.state_file", "structlog"),
 )
 OF_A_NODE = (
     *("rapid.protocol.node", "rapid.protocol.context", "rapid.protocol.epoch", "rapid.protocol.join"),
