@@ -11,11 +11,17 @@ from collections.abc import Iterable
 from contextlib import AsyncExitStack, _AsyncGeneratorContextManager
 from functools import lru_cache
 from itertools import pairwise
-from types import AsyncGeneratorType, CodeType, FunctionType
+from types import AsyncGeneratorType, CodeType, CoroutineType, FunctionType
 from typing import Any
 
 _EXIT_ON_ERROR = ["PUSH_EXC_INFO", "WITH_EXCEPT_START", "GET_AWAITABLE"]
 """The first instructions of the exception handler of an ``async with`` statement."""
+_WRAPPERS_AT_WORK = {
+    _AsyncGeneratorContextManager.__aenter__.__code__,
+    _AsyncGeneratorContextManager.__aexit__.__code__,
+    AsyncExitStack.__aexit__.__code__,
+}
+"""Methods that pass an error on to the managers that their object has entered, as a statement does."""
 
 
 def is_inside(manager: object, coroutines: Iterable[Any]) -> bool:
@@ -32,8 +38,10 @@ def is_inside(manager: object, coroutines: Iterable[Any]) -> bool:
 
 
 def _list_entered(coroutine: object) -> list[object]:
-    """Return the managers of a suspended coroutine's open ``async with`` statements, the outermost first."""
-    # each statement keeps `__aexit__` and its manager on the coroutine's stack
+    """Return the managers that an error in a suspended coroutine would exit, the outermost first."""
+    if isinstance(coroutine, CoroutineType) and coroutine.cr_code in _WRAPPERS_AT_WORK and coroutine.cr_frame:
+        return [coroutine.cr_frame.f_locals["self"]]
+    # each `async with` keeps `__aexit__` and its manager on the coroutine's stack
     return [
         manager
         for method, manager in pairwise(gc.get_referents(coroutine))

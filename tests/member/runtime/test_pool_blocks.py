@@ -28,10 +28,11 @@ async def request(connection):
 
 
 @asynccontextmanager
-async def borrow(pool, delay=0):
+async def borrow(pool, begin=0, commit=0):
     async with pool.use() as connection:
-        await asyncio.sleep(delay)
+        await asyncio.sleep(begin)
         yield connection
+        await asyncio.sleep(commit)
 
 
 class Session:
@@ -90,6 +91,26 @@ async def through_a_decorator(pool):
 async def while_a_decorator_enters(pool):
     async with borrow(pool, LONG):
         pass
+
+
+async def while_a_decorator_exits(pool):
+    async with borrow(pool, commit=LONG):
+        pass
+
+
+async def while_a_stack_enters_a_decorator(pool):
+    async with AsyncExitStack() as stack:
+        await stack.enter_async_context(borrow(pool, LONG))
+
+
+async def while_a_stack_exits_a_decorator(pool):
+    async with AsyncExitStack() as stack:
+        await stack.enter_async_context(borrow(pool, commit=LONG))
+
+
+async def while_a_stack_calls_back(pool):
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(request, await stack.enter_async_context(pool.use()))
 
 
 async def through_a_class(pool):
@@ -185,6 +206,14 @@ async def stack_without_a_block(pool):
     await stack.aclose()
 
 
+async def exit_of_another_stack(pool):
+    async with AsyncExitStack() as stack:
+        await stack.enter_async_context(borrow(pool))
+        passed_on = stack.pop_all()
+        stack.push_async_callback(asyncio.sleep, LONG)
+    await passed_on.aclose()
+
+
 async def after_the_block(pool):
     async with pool.use():
         pass
@@ -225,6 +254,10 @@ each_end = pytest.mark.parametrize("end", ["failure", "exit"])
         nested,
         through_a_decorator,
         while_a_decorator_enters,
+        while_a_decorator_exits,
+        while_a_stack_enters_a_decorator,
+        while_a_stack_exits_a_decorator,
+        while_a_stack_calls_back,
         through_a_class,
         through_a_stack,
         around_a_task_group,
@@ -248,6 +281,7 @@ async def test_a_task_inside_the_block_gets_an_error(network, program, end):
         generator_that_changes_tasks,
         stack_that_is_passed_on,
         stack_without_a_block,
+        exit_of_another_stack,
         after_the_block,
     ],
 )
