@@ -146,6 +146,14 @@ def test_an_unreadable_file_revokes_its_tokens(file, content):
     assert not tokens.accept("old")
 
 
+@pytest.mark.parametrize("token", [HEX, BYTES[:32].hex()])
+def test_the_holder_of_a_token_that_is_commented_out_cannot_send_the_comment(file, token):
+    file.write_text(f"{token}\n")
+    tokens = choose_token(None)
+    file.write_text(f"#{token}\n")
+    assert not (tokens.accept(token) or tokens.accept(f"#{token}"))
+
+
 @pytest.mark.parametrize(
     "text", [None, "", " \r\n", f"# {HEX}\n"], ids=["deleted", "empty", "blank", "commented out"]
 )
