@@ -151,7 +151,8 @@ def test_the_holder_of_a_token_that_is_commented_out_cannot_send_the_comment(fil
     file.write_text(f"{token}\n")
     tokens = choose_token(None)
     file.write_text(f"#{token}\n")
-    assert not (tokens.accept(token) or tokens.accept(f"#{token}"))
+    assert not tokens.accept(token)
+    assert not tokens.accept(f"#{token}")
 
 
 @pytest.mark.parametrize(
