@@ -338,8 +338,8 @@ async def test_a_successor_that_joins_after_the_signal_gets_the_only_vote(networ
 async def test_replicas_that_all_stop_do_not_pass_the_vote_around(network):
     servers, _ = await start(network)
     streams = [await begin(server, "/wait", seconds=FOR_EVER) for server in servers]
-    stopping = asyncio.create_task(network.stop(*servers, grace=60))
-    await asyncio.sleep(20)
+    stopping = asyncio.create_task(network.stop(*servers, grace=80))
+    await asyncio.sleep(40)  # the wait for a successor ends with one more view
     versions = [network.status(server).view.version for server in servers]
     await asyncio.sleep(30)
     assert versions == [network.status(server).view.version for server in servers]

@@ -104,6 +104,7 @@ class Supervisor[Key: RingKey]:
         self._retiring: asyncio.Future[float] = state.loop.create_future()
         """Resolves when the exit begins, with the seconds to wait for a view that moves the items away."""
         self._leaves = False
+        self._shared_budget = self.state.budget
         self._retired: Future[None] = uncancellable_future()
         self.ended: Future[None] = uncancellable_future()
         """Done when all functions have ended, and the context is unregistered from the member."""
@@ -139,6 +140,9 @@ class Supervisor[Key: RingKey]:
         interrupted = isinstance(error, asyncio.CancelledError)
         if self._failure is not None and body is not None and body.uncancel() > self._earlier_cancellations:
             interrupted = False  # the application has cancelled it as well
+        if self.state.program_goes_on and not self.ended.done():
+            self.state.budget = self._shared_budget  # now the outer contexts wait for this one
+            self.state.budget.begin_exit()
         self._begin_retiring(hurry=error is not None)
         try:
             with shield_from_anyio(error):
@@ -202,7 +206,7 @@ class Supervisor[Key: RingKey]:
         if self.offer is None:
             return
         if self._job.save is not None or self._job.steps_down:
-            self.retire()
+            self.state.call_soon(self._retire_early)
         elif self._job.outlasts_moves:
             self.state.call_soon(self.state.decline, self._job.name)
 
@@ -451,11 +455,21 @@ class Supervisor[Key: RingKey]:
 
     # the end of the context
 
-    def _begin_retiring(self, hurry: bool = False) -> None:
+    def _retire_early(self) -> None:
+        """Hand off the items while the program goes on."""
         if not self._retiring.done():
-            state, settings = self.state, self.state.services.settings
+            self._leaves = True
+            # the other contexts are not about to exit, so they must not defer calls
+            self.state.budget = self._shared_budget.split_off()
+            self._begin_retiring()
+            self.state.program_goes_on = True
+
+    def _begin_retiring(self, hurry: bool = False) -> None:
+        state, settings = self.state, self.state.services.settings
+        state.program_goes_on = False
+        state.changed.fire()
+        if not self._retiring.done():
             state.exit_began, state.exit_deadline = state.clock(), state.budget.begin_exit()
-            state.changed.fire()
             waits_long = self._job.save is not None or not hurry
             self._retiring.set_result(settings.leave_timeout if waits_long else settings.exit_timeout / 2)
 

@@ -245,3 +245,123 @@ async def test_a_program_that_finishes_its_job_after_sigterm_is_not_cut(network,
     (owner,) = working
     stop = await network.stop(owner)
     assert (finished, stop.killed) == ([[owner]], ())
+
+
+class Carts:
+    """A program with state that goes on for some seconds after its SIGTERM."""
+
+    def __init__(self, network, count, seconds):
+        self.network, self.seconds, self.restored = network, seconds, {}
+        self.seeds = [network.address() for _ in range(count)]
+
+    async def main(self, address):
+        async def run(item, token):
+            await asyncio.Future()
+
+        async def save(item):
+            return b"state"
+
+        async def restore(item, state):
+            self.restored[item] = address, state
+
+        async with (
+            rapid.Cluster(address, seeds=self.seeds, bootstrap_expect=len(self.seeds)) as cluster,
+            rapid.shards(cluster, SHARDS, run, name="carts", save=save, restore=restore),
+        ):
+            asked = asyncio.Event()
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asked.set)
+            await asked.wait()
+            await asyncio.sleep(self.seconds)
+
+    async def start(self):
+        for address in self.seeds:
+            self.network.launch(self.main, address)
+        await self.network.until(lambda: len(self.restored) == SHARDS, 60)
+        await asyncio.sleep(5)
+
+
+@pytest.mark.parametrize("delay", slow_for([5, 20], 20))
+@pytest.mark.parametrize("count", [1, 3])
+@rapid.testing.virtual
+async def test_state_waits_for_a_successor_while_its_program_goes_on(network, count, delay):
+    await (carts := Carts(network, count, 25)).start()
+    stop = asyncio.create_task(network.stop(*carts.seeds))
+    await asyncio.sleep(delay)
+    network.launch(carts.main, successor := network.address())
+    assert not (await stop).killed
+    assert carts.restored == dict.fromkeys(range(SHARDS), (successor, b"state"))
+
+
+@pytest.mark.parametrize("count", slow_for([1, 3], 3))
+@rapid.testing.virtual
+async def test_the_wait_for_a_successor_ends_with_the_program(network, count, caplog):
+    await (carts := Carts(network, count, 3)).start()
+    assert not (await network.stop(*carts.seeds, grace=4)).killed
+    assert "state was not handed off" in caplog.text
+
+
+@rapid.testing.virtual
+async def test_a_slow_hand_off_after_a_handled_sigterm_delays_no_other_call(network):
+    contexts, draining = {}, []
+
+    async def app(cluster):
+        async def run(item, token):
+            await asyncio.Future()
+
+        async def drain(item, token):
+            draining.append(item)
+            await asyncio.sleep(8)
+
+        async def answer(*_):
+            return b""
+
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        async with (
+            rapid.messages(cluster, "news", answer) as contexts[cluster],
+            rapid.shards(cluster, SHARDS, run, name="carts", even=True, drain=drain, save=answer),
+        ):
+            await asyncio.Future()
+
+    stopping, staying, _ = await network.start(3, app=app)
+    await asyncio.sleep(10)
+    draining.clear()
+    stop = asyncio.create_task(network.stop(stopping, grace=12))
+    for _ in range(23):
+        await network.spawn(staying, contexts[staying].call(stopping.endpoint, b"", timeout=0.5))
+        await asyncio.sleep(0.5)
+    await stop
+    assert draining
+
+
+@rapid.testing.virtual
+async def test_an_exit_during_the_early_hand_off_keeps_to_the_stop_timeout(network):
+    contexts = {}
+
+    async def app(cluster):
+        async def hang(*_):
+            await asyncio.Future()
+
+        async def save(item):
+            return b""
+
+        asked = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asked.set)
+        async with (
+            rapid.messages(cluster, "news", hang) as news,
+            rapid.shards(cluster, 3, name="carts", even=True, handle=hang, save=save) as carts,
+        ):
+            contexts[cluster] = news, carts
+            await asked.wait()
+            await asyncio.sleep(2.5)
+
+    async def call(context, target):
+        with suppress(rapid.CallError):
+            await context.call(target, b"", timeout=20)
+
+    stopping, staying, _ = await network.start(3, app=app)
+    await asyncio.sleep(10)
+    news, carts = contexts[staying]
+    for context, target in [(news, stopping.endpoint), *((carts, shard) for shard in range(3))]:
+        network.spawn(staying, call(context, target))
+    await asyncio.sleep(0.1)
+    assert not (await network.stop(stopping, grace=8)).killed
