@@ -276,6 +276,23 @@ async def test_the_kill_of_a_stopping_replica_stalls_no_lock(network):
     assert network.now - began < 1
 
 
+@pytest.mark.first_case
+@pytest.mark.parametrize("last", [0, 1, 2])
+@rapid.testing.virtual
+async def test_the_last_replica_to_stop_keeps_granting_the_locks(network, last):
+    servers, _ = await start(network)
+    servers = sorted(servers, key=lambda server, final=servers[last]: server is final)
+    streams = [await begin(server, "/wait", seconds=FOR_EVER) for server in servers]
+    request = await begin(servers[0], "/lock", seconds=9)
+    began, stops = network.now, []
+    for server in servers:
+        stops.append(asyncio.create_task(network.stop(server, grace=20)))
+        await asyncio.sleep(3)
+    assert (await request).status_code == 200
+    assert network.now - began < 10
+    await asyncio.gather(*stops, *streams)
+
+
 @rapid.testing.virtual
 async def test_metadata_without_room_for_the_mark_cost_no_state(network):
     servers, counts = await start(network, metadata={"note": "x" * (METADATA_LIMIT - 4)})

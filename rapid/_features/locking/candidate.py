@@ -11,7 +11,6 @@ from typing import override
 from rapid._features.work.singleton import singleton
 from rapid._member.runtime.services.lease_rules import Offer
 lazy from rapid._member.runtime.services import Services
-lazy from rapid.overlay.member import Member
 lazy from rapid.views.view import View
 
 
@@ -23,7 +22,7 @@ class Candidate(singleton):
         if self._supervisor is None or (state := self._supervisor.state).exit_began < inf:
             return
         assert state.offer is not None, "it has a function to run"
-        if state.offer.active != self._may_stand(view):
+        if state.offer.active != self._may_stand(view, stands=state.offer.active):
             state.offer = state.offer._replace(active=not state.offer.active)
             state.announce()
 
@@ -32,15 +31,14 @@ class Candidate(singleton):
         offer = super()._create_offer(services)
         return offer and offer._replace(active=self._may_stand(services.require_view()))
 
-    def _may_stand(self, view: View) -> bool:
+    def _may_stand(self, view: View, *, stands: bool = False) -> bool:
         me = view.member(self._services.endpoint)
-        own = (True, False) if me is None else _rank(me)
-        if own == (True, True):
+        if me is not None and me.votes and not me.stopping:
             return True
         # a sick member's offer is inactive
         offering = view.offering("singleton", self._job.name)
-        return all(_rank(member) <= own for member in view.members if member in offering)
-
-
-def _rank(member: Member) -> tuple[bool, bool]:
-    return not member.stopping, member.votes
+        others = [member for member in view.members if member in offering and member is not me]
+        if me is not None and me.stopping:
+            # a move between two stopping members would only stall their last requests
+            return all(stands and member.stopping for member in others)
+        return not any(member.votes and not member.stopping for member in others)
