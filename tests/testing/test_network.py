@@ -100,3 +100,12 @@ async def test_mistakes_are_named(rapid_network: Network, tmp_path: Path) -> Non
     never: Any = partial(asyncio.sleep, 0, False)
     with pytest.raises(rapid.SettingsError, match="returned a coroutine"):
         await rapid_network.until(never)
+
+
+def test_a_secret_is_derived_in_virtual_time_too() -> None:
+    async def main(network: rapid.testing.VirtualNetwork) -> None:
+        tls = rapid.TLS.from_secret("9f3c71e08ab4d25c6e1f70b39a48cd52e7061bf9843a5dc2079e6b1f48d3a5c0")
+        with pytest.raises(rapid.TLSError, match="does not encrypt"):
+            await network.add(tls=tls)
+
+    rapid.testing.VirtualNetwork().run(main)

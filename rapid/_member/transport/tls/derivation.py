@@ -3,6 +3,7 @@
 import hashlib
 from collections.abc import Sequence
 from concurrent.futures import Future
+from contextvars import Context
 from datetime import UTC, datetime
 from importlib import import_module
 
@@ -20,7 +21,7 @@ from rapid._member.transport.tls.secret import SERVER_NAME
 
 def derive_certificates(secrets: Sequence[bytes]) -> tuple[bytes, bytes, bytes]:
     """Return, in PEM, an authority for each secret, a new certificate from the first one, and its key."""
-    seeds = _stretch_while_importing(secrets)
+    seeds = Context().run(_stretch_while_importing, secrets)  # outside virtual time, which refuses threads
     authorities = [ed25519.Ed25519PrivateKey.from_private_bytes(seed) for seed in seeds]
     # gRPC verifies signatures of Ed25519, but completes no handshake with such a key
     key = ec.generate_private_key(ec.SECP256R1())
