@@ -68,6 +68,8 @@ class StateFile:
     def __init__(self, path: str | os.PathLike[str], cluster_name: str = "") -> None:
         # as an absolute path, because SQLite gives some names another meaning, such as ":memory:"
         self.path = Path(path).absolute()
+        self._deadline_mark = Path(f"{self.path}-lease")
+        self._shares_deadline = False
         self._cluster_name = cluster_name
         self._saved: tuple[Configuration | None, tuple[ClusterId, ...]] | None = None
         """The configuration that is stored in the file, with its predecessors."""
@@ -145,6 +147,29 @@ class StateFile:
             if configuration is not None:
                 self._write(_CONFIGURATION, configuration)
         self._saved = saved
+
+    @property
+    def is_outlived(self) -> bool:
+        """Whether the work of this file's last process may go on until its lease expires."""
+        return os.path.lexists(self._deadline_mark)
+
+    def share_deadline(self) -> None:
+        """Record that work may outlive this process until its lease expires. Thread-safe.
+
+        The record is an empty file, because only one thread may use the database. It need not reach the
+        disk: a loss of power ends that work too.
+        """
+        if not self._shares_deadline:
+            try:
+                self._deadline_mark.touch()
+            except OSError as error:
+                raise self._error(str(error), _FIX_DISK) from error
+            self._shares_deadline = True
+
+    def forget_deadline(self) -> None:
+        """Record that no such work is left."""
+        with suppress(OSError):  # it costs only a wait
+            self._deadline_mark.unlink()
 
     def close(self) -> None:
         """Close and unlock the file. Idempotent."""
