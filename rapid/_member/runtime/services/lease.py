@@ -79,8 +79,8 @@ class Lease:
 
         All processes of a host share that clock, so another process can enforce the deadline. Once you have
         read this attribute, the next owner waits for the deadline even if :func:`rapid.discovery.directory`
-        proves that this process has died. After a crash, a member with ``state`` therefore waits 1.1 lease
-        durations before it resumes. An empty file beside the state file, ending in ``-lease``, records that.
+        proves that this process has died. After a crash, an empty file ``STATE-lease`` therefore delays a
+        durable member's restart by 1.1 lease durations.
         """
         if self._member_lease is not None:
             self._member_lease.share_deadline()
