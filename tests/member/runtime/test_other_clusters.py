@@ -45,6 +45,8 @@ async def test_another_cluster_is_told_of_once() -> None:
         one = await member(stack, seeds[0], provide, settings=CURIOUS)
         await member(stack, V4, [one.endpoint], settings=CURIOUS)
         await until(lambda: one.view.size == other.view.size == 2)
+        with one.lease, other.lease:  # a cluster that may not work yet would move
+            await until(lambda: one.lease.valid and other.lease.valid)
         # then they have been members for long enough to stay
         await asyncio.sleep(SETTLING_TIME * CURIOUS.seed_probe_interval)
         changes, others = told(one), told(other)
