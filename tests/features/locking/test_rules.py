@@ -507,7 +507,7 @@ RULES = {
     "leave": (a_member_leaves_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
     "resume": (a_release_is_lost, 2, STUCK,
         plant(Grantor, "_apply", keep_unlisted_claims)),
-    "relay": (a_relay_runs_an_earlier_release, 2, TWO,
+    "relay": (a_relay_runs_an_earlier_release, 2, STUCK,
         plant(route, "request_through", take_the_relay_for_the_addressee)),
     "order": (waiters_queue_up, 2, STUCK, plant(table.Table, "add", then(queue_first))),
     "room": (limits_differ, 2, TWO,
