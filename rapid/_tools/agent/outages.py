@@ -2,12 +2,13 @@
 
 Such a process receives few alerts or none, and may not notice a short outage at all. Polling would cost
 messages in an idle cluster. So each voter keeps its own record, and is asked for it after a change that may
-have ended an outage.
+have ended an outage, or when somebody reads the history.
 """
 
 import asyncio
 from concurrent.futures import Future
 from contextlib import suppress
+from math import inf
 
 from rapid._base.concurrency.futures import submit
 from rapid._base.concurrency.tasks import create_held_task
@@ -25,6 +26,8 @@ DELAY = 1.0
 """The fewest seconds before the voters are asked. An outage often ends with several views."""
 RATE = 5.0
 """The members that ask in each second on average, if all keep a history. A voter answers twice as many."""
+REFRESH = 30.0
+"""The fewest seconds between two queries for readers of the history."""
 TIMEOUT = 5.0
 """Seconds to wait for the voters, which are busy after an outage."""
 
@@ -37,17 +40,26 @@ class OutageQuery:
         self._voters: list[Endpoint] = []
         """The voters to ask next."""
         self._task: asyncio.Task[None] | None = None
+        self._refresh_at = -inf
         ended.add_done_callback(lambda _: self._cancel())
 
     def follow(self, cluster: Cluster, change: Change, before: View) -> None:
         """Ask the voters of the view ``before`` soon, if this change may have ended an outage."""
-        if not _may_end_outage(change, before):
-            return
+        if _may_end_outage(change, before):
+            self._ask_soon(cluster, before)
+
+    def refresh(self, cluster: Cluster, view: View) -> None:
+        """Ask the voters for a reader: a short outage may have caused no change here."""
+        if (now := environment().clock()) >= self._refresh_at and not cluster._feed.closed:
+            self._refresh_at = now + REFRESH
+            self._ask_soon(cluster, view)
+
+    def _ask_soon(self, cluster: Cluster, view: View) -> None:
         run = cluster._services.require_bound()
         server = run.server if isinstance(run, ClientRun) else None
-        self._voters = self._voters or _choose_voters(before, server)
+        self._voters = self._voters or _choose_voters(view, server)
         if self._task is None or self._task.done():
-            self._task = create_held_task(self._ask(run.transport, before.size))
+            self._task = create_held_task(self._ask(run.transport, view.size))
 
     def _cancel(self) -> None:
         """Stop asking, because the member has ended. Thread-safe."""

@@ -3,6 +3,7 @@
 import asyncio
 import time
 import weakref
+from functools import partial
 
 from rapid._member.process.clock import clock
 from rapid._tools.agent.events import Events
@@ -34,6 +35,7 @@ class Recorder:
         self._cluster = weakref.ref(cluster)  # a recorder must not keep its member alive
         self.events = Events()
         self._alerts: list[Report] = []
+        self._uses_library_loop = False
 
     def changed(self, change: Change, t: float | None = None) -> Report:
         """Record a change, and return its report. ``t`` is the Unix time of an earlier one."""
@@ -47,6 +49,18 @@ class Recorder:
         self.events.append(report := self.history.changed(change, t))
         return report
 
+    def refresh(self) -> None:
+        """Have a client or a non-voter ask who was down, because somebody reads the history."""
+        cluster, view = self._cluster(), self.history.view
+        if cluster is None or view is None or self._outages is None:
+            return
+        if (me := view.member(cluster.endpoint)) is None or not me.votes:
+            ask = partial(self._outages.refresh, cluster, view)
+            if self._uses_library_loop:
+                cluster._services.call(ask)
+            else:
+                ask()
+
     def alerted(self, about: Configuration, alert: Alert) -> None:
         """Add an alert to the history, and queue it for the next batch of the admin endpoint's events."""
         origin = (str(about.cluster_id), about.version)
@@ -56,7 +70,7 @@ class Recorder:
 
     def follow(self, cluster: Cluster) -> None:
         """Load the member's past removals and alerts, then record new events on the library's thread."""
-        feed = cluster._feed
+        feed, self._uses_library_loop = cluster._feed, True
         with feed.lock:
             if (view := feed.view) is not None:
                 # the journal learns of a view a moment before the feed does

@@ -18,7 +18,7 @@ from tests.tools.agent.browser import contains, count, expect, header, needs_bro
 from tests.tools.agent.test_embedded import mounted
 
 from .test_page import join, log_in, serve, start, start_seeds
-from .waiting import LAN, through, until, until_all_see
+from .waiting import LAN, through, until_all_see
 
 pytestmark = [needs_browser, pytest.mark.slow]
 QUICK = ("--set", "quorum_timeout=3")
@@ -103,8 +103,8 @@ async def test_a_page_that_was_closed_names_the_voters_that_were_down(fleet, tmp
     for agent in dead:
         agent.kill()
     await asyncio.sleep(5)  # the outage, which is too short for a lost quorum
-    await start_voters(1, 2, 3)
-    await until(fleet, lambda: voters[0].view["version"] != dead[0].view["version"])
+    restarted = [agent for agent, _ in await start_voters(1, 2, 3)]
+    await until_all_see(fleet, 6, restarted)  # with state files, perhaps in the same view as before
     async with opened(url) as page:
         await expect_outage(page, "down", dead)
         await header(page, "Healthy", "6 members")

@@ -91,6 +91,28 @@ def test_frozen_voters_are_named(seconds):
     VirtualNetwork().run(main)
 
 
+def test_a_reader_learns_of_an_outage_that_caused_no_change():
+    async def main(network):
+        scene = await Scene().start(network)
+        recorder = Recorder(scene.worker)
+        recorder.follow(scene.worker)
+        scene.worker._feed.listeners.clear()  # as if no change had reached it
+        frozen = scene.voters[1:4]
+        network.suspend(*frozen)
+        await asyncio.sleep(9)
+        network.resume(*frozen)
+        await asyncio.sleep(25)
+        assert list_named(recorder.history) != [names(frozen)]
+        before = scene.voters[0].stats["status_requests"]
+        for _ in range(5):
+            recorder.refresh()
+            await asyncio.sleep(4)
+        assert list_named(recorder.history) == [names(frozen)]
+        assert scene.voters[0].stats["status_requests"] == before + 1
+
+    VirtualNetwork().run(main)
+
+
 def test_a_voter_that_was_cut_off_does_not_speak_for_the_others():
     async def main(network):
         scene = await Scene().start(network)
