@@ -179,7 +179,7 @@ async def replicate(cluster: rapid.Cluster) -> AsyncIterator[Cache]:
         with suppress(TimeoutError):
             async with asyncio.timeout(DRAIN_TIMEOUT):
                 await cluster.update(remove=["role"])
-                while not cache.is_drained():  # noqa: ASYNC110
+                while not cache.is_drained():  # noqa: ASYNC110 - views and confirmations both end it
                     await asyncio.sleep(RETRY)
         for task in tasks:
             task.cancel()
