@@ -333,6 +333,25 @@ async def test_endless_keyed_requests_do_not_delay_the_hand_off_beyond_eight_sec
 
 
 @rapid.testing.virtual
+async def test_endless_keyed_requests_do_not_keep_a_server_without_save_alive(network):
+    def create(member):
+        app = FastAPI(lifespan=lifespan(member))
+        app.add_middleware(ShardMiddleware, name="rooms", key="/rooms/{room}", timeout=FOR_EVER)
+
+        @app.get("/rooms/{room}")
+        async def listen():
+            await asyncio.Future()
+
+        return app
+
+    (server,) = await network.serve(1, create)
+    await asyncio.sleep(15)
+    request = await begin(server, "/rooms/lobby")
+    assert not (await network.stop(server, grace=10)).killed
+    assert (await request).status_code == 504
+
+
+@rapid.testing.virtual
 async def test_the_last_replica_saves_before_it_is_killed(network):
     saved = {}
     (server,), counts = await start(network, 1, partial(create_app, saved=saved))

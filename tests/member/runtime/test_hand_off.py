@@ -365,3 +365,27 @@ async def test_an_exit_during_the_early_hand_off_keeps_to_the_stop_timeout(netwo
         network.spawn(staying, call(context, target))
     await asyncio.sleep(0.1)
     assert not (await network.stop(stopping, grace=8)).killed
+
+
+@rapid.testing.virtual
+async def test_a_schedule_moves_away_from_a_program_that_outlasts_sigterm(network):
+    seeds, runners = [network.address() for _ in range(3)], []
+
+    async def main(address):
+        async def tick(tick, token):
+            runners.append(address)
+
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        async with (
+            rapid.Cluster(address, seeds=seeds) as cluster,
+            rapid.schedule(cluster, tick, name="job", every=1),
+        ):
+            await asyncio.Future()
+
+    for address in seeds:
+        network.launch(main, address)
+    await network.until(lambda: len(runners) > 3, 30)
+    owner = runners[-1]
+    stop = asyncio.create_task(network.stop(owner, grace=10))
+    await network.until(lambda: runners[-1] != owner, 5)
+    assert (await stop).killed == (owner,)
