@@ -167,7 +167,7 @@ class StateFile:
             self._shares_deadline = True
 
     def forget_deadline(self) -> None:
-        """Record that no such work is left."""
+        """Record that no work can outlive this process any more."""
         with suppress(OSError):  # it costs only a wait
             self._deadline_mark.unlink()
 

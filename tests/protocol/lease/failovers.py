@@ -39,7 +39,7 @@ class Plan(NamedTuple):
     is_durable: bool
     owner: int
     fates: dict[int, str]
-    """What happens to the owner and each helper, in this order."""
+    """The fates of the owner and of each helper, in this order."""
     helpers_work: bool
     """Otherwise they have no lease, and can leave at once."""
     helpers_are_apart: bool
